@@ -985,7 +985,9 @@ type GetAccessRequestResponse struct {
 	// The requested access request.
 	Request *AccessRequest `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`
 	// The log position at which the data was read.
-	Position      *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	Position *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	// What the request's role has gained. It lists no permissions unless the request is pending.
+	Gained        *GainedPermissions `protobuf:"bytes,3,opt,name=gained,proto3" json:"gained,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1030,6 +1032,13 @@ func (x *GetAccessRequestResponse) GetRequest() *AccessRequest {
 func (x *GetAccessRequestResponse) GetPosition() *Position {
 	if x != nil {
 		return x.Position
+	}
+	return nil
+}
+
+func (x *GetAccessRequestResponse) GetGained() *GainedPermissions {
+	if x != nil {
+		return x.Gained
 	}
 	return nil
 }
@@ -1987,8 +1996,8 @@ func (x *ApproveAccessRequestRequest) GetOptions() *WriteOptions {
 	return nil
 }
 
-// The response of `AccessRequests.GetGainedPermissions`.
-type GetGainedPermissionsResponse struct {
+// The permissions that the role of a pending access request has gained since the request was made.
+type GainedPermissions struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The permissions, including inherited ones, that the role has and did not have when the request was made.
 	Permissions []string `protobuf:"bytes,1,rep,name=permissions,proto3" json:"permissions,omitempty"`
@@ -2000,20 +2009,20 @@ type GetGainedPermissionsResponse struct {
 	sizeCache         protoimpl.SizeCache
 }
 
-func (x *GetGainedPermissionsResponse) Reset() {
-	*x = GetGainedPermissionsResponse{}
+func (x *GainedPermissions) Reset() {
+	*x = GainedPermissions{}
 	mi := &file_portcullis_v1_access_requests_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *GetGainedPermissionsResponse) String() string {
+func (x *GainedPermissions) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*GetGainedPermissionsResponse) ProtoMessage() {}
+func (*GainedPermissions) ProtoMessage() {}
 
-func (x *GetGainedPermissionsResponse) ProtoReflect() protoreflect.Message {
+func (x *GainedPermissions) ProtoReflect() protoreflect.Message {
 	mi := &file_portcullis_v1_access_requests_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -2025,26 +2034,26 @@ func (x *GetGainedPermissionsResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use GetGainedPermissionsResponse.ProtoReflect.Descriptor instead.
-func (*GetGainedPermissionsResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use GainedPermissions.ProtoReflect.Descriptor instead.
+func (*GainedPermissions) Descriptor() ([]byte, []int) {
 	return file_portcullis_v1_access_requests_proto_rawDescGZIP(), []int{22}
 }
 
-func (x *GetGainedPermissionsResponse) GetPermissions() []string {
+func (x *GainedPermissions) GetPermissions() []string {
 	if x != nil {
 		return x.Permissions
 	}
 	return nil
 }
 
-func (x *GetGainedPermissionsResponse) GetHistoryMissing() bool {
+func (x *GainedPermissions) GetHistoryMissing() bool {
 	if x != nil {
 		return x.HistoryMissing
 	}
 	return false
 }
 
-func (x *GetGainedPermissionsResponse) GetPermissionsDigest() string {
+func (x *GainedPermissions) GetPermissionsDigest() string {
 	if x != nil {
 		return x.PermissionsDigest
 	}
@@ -2138,10 +2147,11 @@ const file_portcullis_v1_access_requests_proto_rawDesc = "" +
 	"\x17GetAccessRequestRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12<\n" +
-	"\vconsistency\x18\x03 \x01(\v2\x1a.portcullis.v1.ConsistencyR\vconsistency\"\x87\x01\n" +
+	"\vconsistency\x18\x03 \x01(\v2\x1a.portcullis.v1.ConsistencyR\vconsistency\"\xc1\x01\n" +
 	"\x18GetAccessRequestResponse\x126\n" +
 	"\arequest\x18\x01 \x01(\v2\x1c.portcullis.v1.AccessRequestR\arequest\x123\n" +
-	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\xba\x02\n" +
+	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\x128\n" +
+	"\x06gained\x18\x03 \x01(\v2 .portcullis.v1.GainedPermissionsR\x06gained\"\xba\x02\n" +
 	"\x19ListAccessRequestsRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12 \n" +
 	"\ventitlement\x18\x02 \x01(\tR\ventitlement\x12\x12\n" +
@@ -2205,15 +2215,15 @@ const file_portcullis_v1_access_requests_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12-\n" +
 	"\x12permissions_digest\x18\x03 \x01(\tR\x11permissionsDigest\x125\n" +
 	"\bduration\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\bduration\x125\n" +
-	"\aoptions\x18\x05 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"\x98\x01\n" +
-	"\x1cGetGainedPermissionsResponse\x12 \n" +
+	"\aoptions\x18\x05 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"\x8d\x01\n" +
+	"\x11GainedPermissions\x12 \n" +
 	"\vpermissions\x18\x01 \x03(\tR\vpermissions\x12'\n" +
 	"\x0fhistory_missing\x18\x02 \x01(\bR\x0ehistoryMissing\x12-\n" +
 	"\x12permissions_digest\x18\x03 \x01(\tR\x11permissionsDigest*I\n" +
 	"\aVerdict\x12\x17\n" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fVERDICT_APPROVE\x10\x01\x12\x10\n" +
-	"\fVERDICT_DENY\x10\x022\xfe\n" +
+	"\fVERDICT_DENY\x10\x022\x8b\n" +
 	"\n" +
 	"\x0eAccessRequests\x12r\n" +
 	"\x13CreateAccessRequest\x12).portcullis.v1.CreateAccessRequestRequest\x1a*.portcullis.v1.CreateAccessRequestResponse\"\x04\xb8\xf0\"\x02\x12i\n" +
@@ -2224,8 +2234,7 @@ const file_portcullis_v1_access_requests_proto_rawDesc = "" +
 	"\x15WithdrawAccessRequest\x12+.portcullis.v1.WithdrawAccessRequestRequest\x1a,.portcullis.v1.WithdrawAccessRequestResponse\"\x04\xb8\xf0\"\x03\x12r\n" +
 	"\x13CancelAccessRequest\x12).portcullis.v1.CancelAccessRequestRequest\x1a*.portcullis.v1.CancelAccessRequestResponse\"\x04\xb8\xf0\"\x03\x12\x8c\x01\n" +
 	" CreateAccessRequestWithKeepAlive\x126.portcullis.v1.CreateAccessRequestWithKeepAliveRequest\x1a*.portcullis.v1.CreateAccessRequestResponse\"\x04\xb8\xf0\"\x02\x12k\n" +
-	"\x11GetApprovalStatus\x12&.portcullis.v1.GetAccessRequestRequest\x1a(.portcullis.v1.GetApprovalStatusResponse\"\x04\xb8\xf0\"\x01\x12q\n" +
-	"\x14GetGainedPermissions\x12&.portcullis.v1.GetAccessRequestRequest\x1a+.portcullis.v1.GetGainedPermissionsResponse\"\x04\xb8\xf0\"\x01\x12s\n" +
+	"\x11GetApprovalStatus\x12&.portcullis.v1.GetAccessRequestRequest\x1a(.portcullis.v1.GetApprovalStatusResponse\"\x04\xb8\xf0\"\x01\x12s\n" +
 	"\x14ListApprovalStatuses\x12(.portcullis.v1.ListAccessRequestsRequest\x1a+.portcullis.v1.ListApprovalStatusesResponse\"\x04\xb8\xf0\"\x01\x12t\n" +
 	"\x14ApproveAccessRequest\x12*.portcullis.v1.ApproveAccessRequestRequest\x1a*.portcullis.v1.ReviewAccessRequestResponse\"\x04\xb8\xf0\"\x03B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
@@ -2269,7 +2278,7 @@ var file_portcullis_v1_access_requests_proto_goTypes = []any{
 	(*GetApprovalStatusResponse)(nil),               // 22: portcullis.v1.GetApprovalStatusResponse
 	(*ListApprovalStatusesResponse)(nil),            // 23: portcullis.v1.ListApprovalStatusesResponse
 	(*ApproveAccessRequestRequest)(nil),             // 24: portcullis.v1.ApproveAccessRequestRequest
-	(*GetGainedPermissionsResponse)(nil),            // 25: portcullis.v1.GetGainedPermissionsResponse
+	(*GainedPermissions)(nil),                       // 25: portcullis.v1.GainedPermissions
 	(*durationpb.Duration)(nil),                     // 26: google.protobuf.Duration
 	(*timestamppb.Timestamp)(nil),                   // 27: google.protobuf.Timestamp
 	(*Actor)(nil),                                   // 28: portcullis.v1.Actor
@@ -2304,43 +2313,43 @@ var file_portcullis_v1_access_requests_proto_depIdxs = []int32{
 	31, // 23: portcullis.v1.GetAccessRequestRequest.consistency:type_name -> portcullis.v1.Consistency
 	3,  // 24: portcullis.v1.GetAccessRequestResponse.request:type_name -> portcullis.v1.AccessRequest
 	30, // 25: portcullis.v1.GetAccessRequestResponse.position:type_name -> portcullis.v1.Position
-	1,  // 26: portcullis.v1.ListAccessRequestsRequest.state:type_name -> portcullis.v1.AccessRequest.State
-	31, // 27: portcullis.v1.ListAccessRequestsRequest.consistency:type_name -> portcullis.v1.Consistency
-	3,  // 28: portcullis.v1.ListAccessRequestsResponse.requests:type_name -> portcullis.v1.AccessRequest
-	30, // 29: portcullis.v1.ListAccessRequestsResponse.position:type_name -> portcullis.v1.Position
-	0,  // 30: portcullis.v1.ReviewAccessRequestRequest.verdict:type_name -> portcullis.v1.Verdict
-	26, // 31: portcullis.v1.ReviewAccessRequestRequest.duration:type_name -> google.protobuf.Duration
-	29, // 32: portcullis.v1.ReviewAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
-	3,  // 33: portcullis.v1.ReviewAccessRequestResponse.request:type_name -> portcullis.v1.AccessRequest
-	30, // 34: portcullis.v1.ReviewAccessRequestResponse.position:type_name -> portcullis.v1.Position
-	26, // 35: portcullis.v1.ReviewAccessRequestResponse.usable_for:type_name -> google.protobuf.Duration
-	29, // 36: portcullis.v1.RetractReviewRequest.options:type_name -> portcullis.v1.WriteOptions
-	3,  // 37: portcullis.v1.RetractReviewResponse.request:type_name -> portcullis.v1.AccessRequest
-	30, // 38: portcullis.v1.RetractReviewResponse.position:type_name -> portcullis.v1.Position
-	29, // 39: portcullis.v1.WithdrawAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
-	3,  // 40: portcullis.v1.WithdrawAccessRequestResponse.request:type_name -> portcullis.v1.AccessRequest
-	30, // 41: portcullis.v1.WithdrawAccessRequestResponse.position:type_name -> portcullis.v1.Position
-	29, // 42: portcullis.v1.CancelAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
-	3,  // 43: portcullis.v1.CancelAccessRequestResponse.request:type_name -> portcullis.v1.AccessRequest
-	30, // 44: portcullis.v1.CancelAccessRequestResponse.position:type_name -> portcullis.v1.Position
-	3,  // 45: portcullis.v1.ApprovalStatus.request:type_name -> portcullis.v1.AccessRequest
-	8,  // 46: portcullis.v1.ApprovalStatus.obstacle:type_name -> portcullis.v1.Objection
-	21, // 47: portcullis.v1.GetApprovalStatusResponse.status:type_name -> portcullis.v1.ApprovalStatus
-	30, // 48: portcullis.v1.GetApprovalStatusResponse.position:type_name -> portcullis.v1.Position
-	21, // 49: portcullis.v1.ListApprovalStatusesResponse.statuses:type_name -> portcullis.v1.ApprovalStatus
-	30, // 50: portcullis.v1.ListApprovalStatusesResponse.position:type_name -> portcullis.v1.Position
-	26, // 51: portcullis.v1.ApproveAccessRequestRequest.duration:type_name -> google.protobuf.Duration
-	29, // 52: portcullis.v1.ApproveAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
-	5,  // 53: portcullis.v1.AccessRequests.CreateAccessRequest:input_type -> portcullis.v1.CreateAccessRequestRequest
-	9,  // 54: portcullis.v1.AccessRequests.GetAccessRequest:input_type -> portcullis.v1.GetAccessRequestRequest
-	11, // 55: portcullis.v1.AccessRequests.ListAccessRequests:input_type -> portcullis.v1.ListAccessRequestsRequest
-	13, // 56: portcullis.v1.AccessRequests.ReviewAccessRequest:input_type -> portcullis.v1.ReviewAccessRequestRequest
-	15, // 57: portcullis.v1.AccessRequests.RetractReview:input_type -> portcullis.v1.RetractReviewRequest
-	17, // 58: portcullis.v1.AccessRequests.WithdrawAccessRequest:input_type -> portcullis.v1.WithdrawAccessRequestRequest
-	19, // 59: portcullis.v1.AccessRequests.CancelAccessRequest:input_type -> portcullis.v1.CancelAccessRequestRequest
-	6,  // 60: portcullis.v1.AccessRequests.CreateAccessRequestWithKeepAlive:input_type -> portcullis.v1.CreateAccessRequestWithKeepAliveRequest
-	9,  // 61: portcullis.v1.AccessRequests.GetApprovalStatus:input_type -> portcullis.v1.GetAccessRequestRequest
-	9,  // 62: portcullis.v1.AccessRequests.GetGainedPermissions:input_type -> portcullis.v1.GetAccessRequestRequest
+	25, // 26: portcullis.v1.GetAccessRequestResponse.gained:type_name -> portcullis.v1.GainedPermissions
+	1,  // 27: portcullis.v1.ListAccessRequestsRequest.state:type_name -> portcullis.v1.AccessRequest.State
+	31, // 28: portcullis.v1.ListAccessRequestsRequest.consistency:type_name -> portcullis.v1.Consistency
+	3,  // 29: portcullis.v1.ListAccessRequestsResponse.requests:type_name -> portcullis.v1.AccessRequest
+	30, // 30: portcullis.v1.ListAccessRequestsResponse.position:type_name -> portcullis.v1.Position
+	0,  // 31: portcullis.v1.ReviewAccessRequestRequest.verdict:type_name -> portcullis.v1.Verdict
+	26, // 32: portcullis.v1.ReviewAccessRequestRequest.duration:type_name -> google.protobuf.Duration
+	29, // 33: portcullis.v1.ReviewAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
+	3,  // 34: portcullis.v1.ReviewAccessRequestResponse.request:type_name -> portcullis.v1.AccessRequest
+	30, // 35: portcullis.v1.ReviewAccessRequestResponse.position:type_name -> portcullis.v1.Position
+	26, // 36: portcullis.v1.ReviewAccessRequestResponse.usable_for:type_name -> google.protobuf.Duration
+	29, // 37: portcullis.v1.RetractReviewRequest.options:type_name -> portcullis.v1.WriteOptions
+	3,  // 38: portcullis.v1.RetractReviewResponse.request:type_name -> portcullis.v1.AccessRequest
+	30, // 39: portcullis.v1.RetractReviewResponse.position:type_name -> portcullis.v1.Position
+	29, // 40: portcullis.v1.WithdrawAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
+	3,  // 41: portcullis.v1.WithdrawAccessRequestResponse.request:type_name -> portcullis.v1.AccessRequest
+	30, // 42: portcullis.v1.WithdrawAccessRequestResponse.position:type_name -> portcullis.v1.Position
+	29, // 43: portcullis.v1.CancelAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
+	3,  // 44: portcullis.v1.CancelAccessRequestResponse.request:type_name -> portcullis.v1.AccessRequest
+	30, // 45: portcullis.v1.CancelAccessRequestResponse.position:type_name -> portcullis.v1.Position
+	3,  // 46: portcullis.v1.ApprovalStatus.request:type_name -> portcullis.v1.AccessRequest
+	8,  // 47: portcullis.v1.ApprovalStatus.obstacle:type_name -> portcullis.v1.Objection
+	21, // 48: portcullis.v1.GetApprovalStatusResponse.status:type_name -> portcullis.v1.ApprovalStatus
+	30, // 49: portcullis.v1.GetApprovalStatusResponse.position:type_name -> portcullis.v1.Position
+	21, // 50: portcullis.v1.ListApprovalStatusesResponse.statuses:type_name -> portcullis.v1.ApprovalStatus
+	30, // 51: portcullis.v1.ListApprovalStatusesResponse.position:type_name -> portcullis.v1.Position
+	26, // 52: portcullis.v1.ApproveAccessRequestRequest.duration:type_name -> google.protobuf.Duration
+	29, // 53: portcullis.v1.ApproveAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
+	5,  // 54: portcullis.v1.AccessRequests.CreateAccessRequest:input_type -> portcullis.v1.CreateAccessRequestRequest
+	9,  // 55: portcullis.v1.AccessRequests.GetAccessRequest:input_type -> portcullis.v1.GetAccessRequestRequest
+	11, // 56: portcullis.v1.AccessRequests.ListAccessRequests:input_type -> portcullis.v1.ListAccessRequestsRequest
+	13, // 57: portcullis.v1.AccessRequests.ReviewAccessRequest:input_type -> portcullis.v1.ReviewAccessRequestRequest
+	15, // 58: portcullis.v1.AccessRequests.RetractReview:input_type -> portcullis.v1.RetractReviewRequest
+	17, // 59: portcullis.v1.AccessRequests.WithdrawAccessRequest:input_type -> portcullis.v1.WithdrawAccessRequestRequest
+	19, // 60: portcullis.v1.AccessRequests.CancelAccessRequest:input_type -> portcullis.v1.CancelAccessRequestRequest
+	6,  // 61: portcullis.v1.AccessRequests.CreateAccessRequestWithKeepAlive:input_type -> portcullis.v1.CreateAccessRequestWithKeepAliveRequest
+	9,  // 62: portcullis.v1.AccessRequests.GetApprovalStatus:input_type -> portcullis.v1.GetAccessRequestRequest
 	11, // 63: portcullis.v1.AccessRequests.ListApprovalStatuses:input_type -> portcullis.v1.ListAccessRequestsRequest
 	24, // 64: portcullis.v1.AccessRequests.ApproveAccessRequest:input_type -> portcullis.v1.ApproveAccessRequestRequest
 	7,  // 65: portcullis.v1.AccessRequests.CreateAccessRequest:output_type -> portcullis.v1.CreateAccessRequestResponse
@@ -2352,14 +2361,13 @@ var file_portcullis_v1_access_requests_proto_depIdxs = []int32{
 	20, // 71: portcullis.v1.AccessRequests.CancelAccessRequest:output_type -> portcullis.v1.CancelAccessRequestResponse
 	7,  // 72: portcullis.v1.AccessRequests.CreateAccessRequestWithKeepAlive:output_type -> portcullis.v1.CreateAccessRequestResponse
 	22, // 73: portcullis.v1.AccessRequests.GetApprovalStatus:output_type -> portcullis.v1.GetApprovalStatusResponse
-	25, // 74: portcullis.v1.AccessRequests.GetGainedPermissions:output_type -> portcullis.v1.GetGainedPermissionsResponse
-	23, // 75: portcullis.v1.AccessRequests.ListApprovalStatuses:output_type -> portcullis.v1.ListApprovalStatusesResponse
-	14, // 76: portcullis.v1.AccessRequests.ApproveAccessRequest:output_type -> portcullis.v1.ReviewAccessRequestResponse
-	65, // [65:77] is the sub-list for method output_type
-	53, // [53:65] is the sub-list for method input_type
-	53, // [53:53] is the sub-list for extension type_name
-	53, // [53:53] is the sub-list for extension extendee
-	0,  // [0:53] is the sub-list for field type_name
+	23, // 74: portcullis.v1.AccessRequests.ListApprovalStatuses:output_type -> portcullis.v1.ListApprovalStatusesResponse
+	14, // 75: portcullis.v1.AccessRequests.ApproveAccessRequest:output_type -> portcullis.v1.ReviewAccessRequestResponse
+	65, // [65:76] is the sub-list for method output_type
+	54, // [54:65] is the sub-list for method input_type
+	54, // [54:54] is the sub-list for extension type_name
+	54, // [54:54] is the sub-list for extension extendee
+	0,  // [0:54] is the sub-list for field type_name
 }
 
 func init() { file_portcullis_v1_access_requests_proto_init() }

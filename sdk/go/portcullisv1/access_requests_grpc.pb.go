@@ -28,7 +28,6 @@ const (
 	AccessRequests_CancelAccessRequest_FullMethodName              = "/portcullis.v1.AccessRequests/CancelAccessRequest"
 	AccessRequests_CreateAccessRequestWithKeepAlive_FullMethodName = "/portcullis.v1.AccessRequests/CreateAccessRequestWithKeepAlive"
 	AccessRequests_GetApprovalStatus_FullMethodName                = "/portcullis.v1.AccessRequests/GetApprovalStatus"
-	AccessRequests_GetGainedPermissions_FullMethodName             = "/portcullis.v1.AccessRequests/GetGainedPermissions"
 	AccessRequests_ListApprovalStatuses_FullMethodName             = "/portcullis.v1.AccessRequests/ListApprovalStatuses"
 	AccessRequests_ApproveAccessRequest_FullMethodName             = "/portcullis.v1.AccessRequests/ApproveAccessRequest"
 )
@@ -60,9 +59,6 @@ type AccessRequestsClient interface {
 	CreateAccessRequestWithKeepAlive(ctx context.Context, in *CreateAccessRequestWithKeepAliveRequest, opts ...grpc.CallOption) (*CreateAccessRequestResponse, error)
 	// Like `GetAccessRequest`, and also says why the request cannot be approved.
 	GetApprovalStatus(ctx context.Context, in *GetAccessRequestRequest, opts ...grpc.CallOption) (*GetApprovalStatusResponse, error)
-	// Returns the permissions that the role of a pending access request has gained since the request was made, to the callers of
-	// `GetAccessRequest`.
-	GetGainedPermissions(ctx context.Context, in *GetAccessRequestRequest, opts ...grpc.CallOption) (*GetGainedPermissionsResponse, error)
 	// Like `ListAccessRequests`, and also says why each request cannot be approved.
 	ListApprovalStatuses(ctx context.Context, in *ListAccessRequestsRequest, opts ...grpc.CallOption) (*ListApprovalStatusesResponse, error)
 	// Approves an access request for the permissions that the approver was shown. Fails with `PERMISSIONS_CHANGED` if the
@@ -168,16 +164,6 @@ func (c *accessRequestsClient) GetApprovalStatus(ctx context.Context, in *GetAcc
 	return out, nil
 }
 
-func (c *accessRequestsClient) GetGainedPermissions(ctx context.Context, in *GetAccessRequestRequest, opts ...grpc.CallOption) (*GetGainedPermissionsResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(GetGainedPermissionsResponse)
-	err := c.cc.Invoke(ctx, AccessRequests_GetGainedPermissions_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 func (c *accessRequestsClient) ListApprovalStatuses(ctx context.Context, in *ListAccessRequestsRequest, opts ...grpc.CallOption) (*ListApprovalStatusesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListApprovalStatusesResponse)
@@ -225,9 +211,6 @@ type AccessRequestsServer interface {
 	CreateAccessRequestWithKeepAlive(context.Context, *CreateAccessRequestWithKeepAliveRequest) (*CreateAccessRequestResponse, error)
 	// Like `GetAccessRequest`, and also says why the request cannot be approved.
 	GetApprovalStatus(context.Context, *GetAccessRequestRequest) (*GetApprovalStatusResponse, error)
-	// Returns the permissions that the role of a pending access request has gained since the request was made, to the callers of
-	// `GetAccessRequest`.
-	GetGainedPermissions(context.Context, *GetAccessRequestRequest) (*GetGainedPermissionsResponse, error)
 	// Like `ListAccessRequests`, and also says why each request cannot be approved.
 	ListApprovalStatuses(context.Context, *ListAccessRequestsRequest) (*ListApprovalStatusesResponse, error)
 	// Approves an access request for the permissions that the approver was shown. Fails with `PERMISSIONS_CHANGED` if the
@@ -269,9 +252,6 @@ func (UnimplementedAccessRequestsServer) CreateAccessRequestWithKeepAlive(contex
 }
 func (UnimplementedAccessRequestsServer) GetApprovalStatus(context.Context, *GetAccessRequestRequest) (*GetApprovalStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetApprovalStatus not implemented")
-}
-func (UnimplementedAccessRequestsServer) GetGainedPermissions(context.Context, *GetAccessRequestRequest) (*GetGainedPermissionsResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method GetGainedPermissions not implemented")
 }
 func (UnimplementedAccessRequestsServer) ListApprovalStatuses(context.Context, *ListAccessRequestsRequest) (*ListApprovalStatusesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListApprovalStatuses not implemented")
@@ -462,24 +442,6 @@ func _AccessRequests_GetApprovalStatus_Handler(srv interface{}, ctx context.Cont
 	return interceptor(ctx, in, info, handler)
 }
 
-func _AccessRequests_GetGainedPermissions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(GetAccessRequestRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(AccessRequestsServer).GetGainedPermissions(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: AccessRequests_GetGainedPermissions_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(AccessRequestsServer).GetGainedPermissions(ctx, req.(*GetAccessRequestRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 func _AccessRequests_ListApprovalStatuses_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListAccessRequestsRequest)
 	if err := dec(in); err != nil {
@@ -558,10 +520,6 @@ var AccessRequests_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetApprovalStatus",
 			Handler:    _AccessRequests_GetApprovalStatus_Handler,
-		},
-		{
-			MethodName: "GetGainedPermissions",
-			Handler:    _AccessRequests_GetGainedPermissions_Handler,
 		},
 		{
 			MethodName: "ListApprovalStatuses",

@@ -1650,84 +1650,8 @@ func (x *RefusedCall) GetSuppressed() uint64 {
 	return 0
 }
 
-// The request for `Audit.EraseSubject`.
-type EraseSubjectRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The subject to erase, such as `user:alice`. It must have no remaining grants, relationships, locks or other
-	// records.
-	Subject string `protobuf:"bytes,1,opt,name=subject,proto3" json:"subject,omitempty"`
-	// Write options, such as the reason. Do not set an idempotency key: the outcome is not stored, and the call is safe
-	// to repeat.
-	Options *WriteOptions `protobuf:"bytes,2,opt,name=options,proto3" json:"options,omitempty"`
-	// The `next_cursor` of the previous call. Empty for the first call.
-	Cursor []byte `protobuf:"bytes,3,opt,name=cursor,proto3" json:"cursor,omitempty"`
-	// Whether to also erase the subject's not-before time (see `SetNotBefore`), which makes older credentials valid
-	// again. Set it only after all of those credentials have expired.
-	ForgetNotBefore bool `protobuf:"varint,4,opt,name=forget_not_before,json=forgetNotBefore,proto3" json:"forget_not_before,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
-}
-
-func (x *EraseSubjectRequest) Reset() {
-	*x = EraseSubjectRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[17]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *EraseSubjectRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*EraseSubjectRequest) ProtoMessage() {}
-
-func (x *EraseSubjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[17]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use EraseSubjectRequest.ProtoReflect.Descriptor instead.
-func (*EraseSubjectRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{17}
-}
-
-func (x *EraseSubjectRequest) GetSubject() string {
-	if x != nil {
-		return x.Subject
-	}
-	return ""
-}
-
-func (x *EraseSubjectRequest) GetOptions() *WriteOptions {
-	if x != nil {
-		return x.Options
-	}
-	return nil
-}
-
-func (x *EraseSubjectRequest) GetCursor() []byte {
-	if x != nil {
-		return x.Cursor
-	}
-	return nil
-}
-
-func (x *EraseSubjectRequest) GetForgetNotBefore() bool {
-	if x != nil {
-		return x.ForgetNotBefore
-	}
-	return false
-}
-
-// The response of `Audit.EraseSubject`.
-type EraseSubjectResponse struct {
+// The response of `Audit.EraseSubjects`.
+type EraseSubjectsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The cursor to pass to the next call. Empty when the erasure is complete.
 	NextCursor []byte `protobuf:"bytes,1,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
@@ -1739,21 +1663,21 @@ type EraseSubjectResponse struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *EraseSubjectResponse) Reset() {
-	*x = EraseSubjectResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[18]
+func (x *EraseSubjectsResponse) Reset() {
+	*x = EraseSubjectsResponse{}
+	mi := &file_portcullis_v1_audit_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *EraseSubjectResponse) String() string {
+func (x *EraseSubjectsResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*EraseSubjectResponse) ProtoMessage() {}
+func (*EraseSubjectsResponse) ProtoMessage() {}
 
-func (x *EraseSubjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[18]
+func (x *EraseSubjectsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_audit_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1764,26 +1688,26 @@ func (x *EraseSubjectResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use EraseSubjectResponse.ProtoReflect.Descriptor instead.
-func (*EraseSubjectResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{18}
+// Deprecated: Use EraseSubjectsResponse.ProtoReflect.Descriptor instead.
+func (*EraseSubjectsResponse) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{17}
 }
 
-func (x *EraseSubjectResponse) GetNextCursor() []byte {
+func (x *EraseSubjectsResponse) GetNextCursor() []byte {
 	if x != nil {
 		return x.NextCursor
 	}
 	return nil
 }
 
-func (x *EraseSubjectResponse) GetRecords() uint64 {
+func (x *EraseSubjectsResponse) GetRecords() uint64 {
 	if x != nil {
 		return x.Records
 	}
 	return 0
 }
 
-func (x *EraseSubjectResponse) GetPosition() *Position {
+func (x *EraseSubjectsResponse) GetPosition() *Position {
 	if x != nil {
 		return x.Position
 	}
@@ -1793,13 +1717,16 @@ func (x *EraseSubjectResponse) GetPosition() *Position {
 // The request for `Audit.EraseSubjects`.
 type EraseSubjectsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The subjects to erase, at most 100. If one is in use, none is erased.
+	// The subjects to erase, such as `user:alice`, at most 100. If one has grants, relationships, locks or other records
+	// left, none is erased.
 	Subjects []string `protobuf:"bytes,1,rep,name=subjects,proto3" json:"subjects,omitempty"`
-	// Write options, as in `EraseSubjectRequest`.
+	// Write options, such as the reason. Do not set an idempotency key: the outcome is not stored, and the call is safe
+	// to repeat.
 	Options *WriteOptions `protobuf:"bytes,2,opt,name=options,proto3" json:"options,omitempty"`
 	// The `next_cursor` of the previous call with the same subjects. Empty for the first call.
 	Cursor []byte `protobuf:"bytes,3,opt,name=cursor,proto3" json:"cursor,omitempty"`
-	// Whether to also erase the subjects' not-before times, as in `EraseSubjectRequest`.
+	// Whether to also erase the subjects' not-before times (see `SetNotBefore`), which makes older credentials valid
+	// again. Set it only after all of those credentials have expired.
 	ForgetNotBefore bool `protobuf:"varint,4,opt,name=forget_not_before,json=forgetNotBefore,proto3" json:"forget_not_before,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -1807,7 +1734,7 @@ type EraseSubjectsRequest struct {
 
 func (x *EraseSubjectsRequest) Reset() {
 	*x = EraseSubjectsRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[19]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1819,7 +1746,7 @@ func (x *EraseSubjectsRequest) String() string {
 func (*EraseSubjectsRequest) ProtoMessage() {}
 
 func (x *EraseSubjectsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[19]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1832,7 +1759,7 @@ func (x *EraseSubjectsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EraseSubjectsRequest.ProtoReflect.Descriptor instead.
 func (*EraseSubjectsRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{19}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *EraseSubjectsRequest) GetSubjects() []string {
@@ -1882,7 +1809,7 @@ type PruneAuditLogRequest struct {
 
 func (x *PruneAuditLogRequest) Reset() {
 	*x = PruneAuditLogRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[20]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1894,7 +1821,7 @@ func (x *PruneAuditLogRequest) String() string {
 func (*PruneAuditLogRequest) ProtoMessage() {}
 
 func (x *PruneAuditLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[20]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1907,7 +1834,7 @@ func (x *PruneAuditLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneAuditLogRequest.ProtoReflect.Descriptor instead.
 func (*PruneAuditLogRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{20}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PruneAuditLogRequest) GetBefore() uint64 {
@@ -1958,7 +1885,7 @@ type PruneAuditLogResponse struct {
 
 func (x *PruneAuditLogResponse) Reset() {
 	*x = PruneAuditLogResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[21]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1970,7 +1897,7 @@ func (x *PruneAuditLogResponse) String() string {
 func (*PruneAuditLogResponse) ProtoMessage() {}
 
 func (x *PruneAuditLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[21]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1983,7 +1910,7 @@ func (x *PruneAuditLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneAuditLogResponse.ProtoReflect.Descriptor instead.
 func (*PruneAuditLogResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{21}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PruneAuditLogResponse) GetFirstIndex() uint64 {
@@ -2015,7 +1942,7 @@ type ProveInclusionRequest struct {
 
 func (x *ProveInclusionRequest) Reset() {
 	*x = ProveInclusionRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[22]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2027,7 +1954,7 @@ func (x *ProveInclusionRequest) String() string {
 func (*ProveInclusionRequest) ProtoMessage() {}
 
 func (x *ProveInclusionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[22]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2040,7 +1967,7 @@ func (x *ProveInclusionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProveInclusionRequest.ProtoReflect.Descriptor instead.
 func (*ProveInclusionRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{22}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ProveInclusionRequest) GetIndex() uint64 {
@@ -2081,7 +2008,7 @@ type ProveInclusionResponse struct {
 
 func (x *ProveInclusionResponse) Reset() {
 	*x = ProveInclusionResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[23]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2093,7 +2020,7 @@ func (x *ProveInclusionResponse) String() string {
 func (*ProveInclusionResponse) ProtoMessage() {}
 
 func (x *ProveInclusionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[23]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2106,7 +2033,7 @@ func (x *ProveInclusionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProveInclusionResponse.ProtoReflect.Descriptor instead.
 func (*ProveInclusionResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{23}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ProveInclusionResponse) GetLeaf() string {
@@ -2152,7 +2079,7 @@ type ProveConsistencyRequest struct {
 
 func (x *ProveConsistencyRequest) Reset() {
 	*x = ProveConsistencyRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[24]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2164,7 +2091,7 @@ func (x *ProveConsistencyRequest) String() string {
 func (*ProveConsistencyRequest) ProtoMessage() {}
 
 func (x *ProveConsistencyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[24]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2177,7 +2104,7 @@ func (x *ProveConsistencyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProveConsistencyRequest.ProtoReflect.Descriptor instead.
 func (*ProveConsistencyRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{24}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ProveConsistencyRequest) GetFrom() uint64 {
@@ -2216,7 +2143,7 @@ type ProveConsistencyResponse struct {
 
 func (x *ProveConsistencyResponse) Reset() {
 	*x = ProveConsistencyResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[25]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2228,7 +2155,7 @@ func (x *ProveConsistencyResponse) String() string {
 func (*ProveConsistencyResponse) ProtoMessage() {}
 
 func (x *ProveConsistencyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[25]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2241,7 +2168,7 @@ func (x *ProveConsistencyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProveConsistencyResponse.ProtoReflect.Descriptor instead.
 func (*ProveConsistencyResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{25}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ProveConsistencyResponse) GetPath() [][]byte {
@@ -2276,7 +2203,7 @@ type ListSigningKeysRequest struct {
 
 func (x *ListSigningKeysRequest) Reset() {
 	*x = ListSigningKeysRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[26]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2288,7 +2215,7 @@ func (x *ListSigningKeysRequest) String() string {
 func (*ListSigningKeysRequest) ProtoMessage() {}
 
 func (x *ListSigningKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[26]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2301,7 +2228,7 @@ func (x *ListSigningKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSigningKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListSigningKeysRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{26}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListSigningKeysRequest) GetConsistency() *Consistency {
@@ -2322,7 +2249,7 @@ type ListSigningKeysResponse struct {
 
 func (x *ListSigningKeysResponse) Reset() {
 	*x = ListSigningKeysResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[27]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2334,7 +2261,7 @@ func (x *ListSigningKeysResponse) String() string {
 func (*ListSigningKeysResponse) ProtoMessage() {}
 
 func (x *ListSigningKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[27]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2347,7 +2274,7 @@ func (x *ListSigningKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSigningKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListSigningKeysResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{27}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListSigningKeysResponse) GetKeys() []*SigningKey {
@@ -2372,7 +2299,7 @@ type SigningKey struct {
 
 func (x *SigningKey) Reset() {
 	*x = SigningKey{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[28]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2384,7 +2311,7 @@ func (x *SigningKey) String() string {
 func (*SigningKey) ProtoMessage() {}
 
 func (x *SigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[28]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2397,7 +2324,7 @@ func (x *SigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SigningKey.ProtoReflect.Descriptor instead.
 func (*SigningKey) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{28}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SigningKey) GetKeyId() string {
@@ -2432,7 +2359,7 @@ type RotateSigningKeyRequest struct {
 
 func (x *RotateSigningKeyRequest) Reset() {
 	*x = RotateSigningKeyRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[29]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2444,7 +2371,7 @@ func (x *RotateSigningKeyRequest) String() string {
 func (*RotateSigningKeyRequest) ProtoMessage() {}
 
 func (x *RotateSigningKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[29]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2457,7 +2384,7 @@ func (x *RotateSigningKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateSigningKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateSigningKeyRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{29}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RotateSigningKeyRequest) GetOptions() *WriteOptions {
@@ -2480,7 +2407,7 @@ type RotateSigningKeyResponse struct {
 
 func (x *RotateSigningKeyResponse) Reset() {
 	*x = RotateSigningKeyResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[30]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2492,7 +2419,7 @@ func (x *RotateSigningKeyResponse) String() string {
 func (*RotateSigningKeyResponse) ProtoMessage() {}
 
 func (x *RotateSigningKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[30]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2505,7 +2432,7 @@ func (x *RotateSigningKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateSigningKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateSigningKeyResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{30}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RotateSigningKeyResponse) GetPublicKey() string {
@@ -2544,7 +2471,7 @@ type WitnessHeadRequest struct {
 
 func (x *WitnessHeadRequest) Reset() {
 	*x = WitnessHeadRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[31]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2556,7 +2483,7 @@ func (x *WitnessHeadRequest) String() string {
 func (*WitnessHeadRequest) ProtoMessage() {}
 
 func (x *WitnessHeadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[31]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2569,7 +2496,7 @@ func (x *WitnessHeadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WitnessHeadRequest.ProtoReflect.Descriptor instead.
 func (*WitnessHeadRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{31}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *WitnessHeadRequest) GetPublicKeys() []string {
@@ -2618,7 +2545,7 @@ type WitnessHeadResponse struct {
 
 func (x *WitnessHeadResponse) Reset() {
 	*x = WitnessHeadResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[32]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2630,7 +2557,7 @@ func (x *WitnessHeadResponse) String() string {
 func (*WitnessHeadResponse) ProtoMessage() {}
 
 func (x *WitnessHeadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[32]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2643,7 +2570,7 @@ func (x *WitnessHeadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WitnessHeadResponse.ProtoReflect.Descriptor instead.
 func (*WitnessHeadResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{32}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *WitnessHeadResponse) GetPosition() *Position {
@@ -2664,7 +2591,7 @@ type ListWitnessedHeadsRequest struct {
 
 func (x *ListWitnessedHeadsRequest) Reset() {
 	*x = ListWitnessedHeadsRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[33]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2676,7 +2603,7 @@ func (x *ListWitnessedHeadsRequest) String() string {
 func (*ListWitnessedHeadsRequest) ProtoMessage() {}
 
 func (x *ListWitnessedHeadsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[33]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2689,7 +2616,7 @@ func (x *ListWitnessedHeadsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWitnessedHeadsRequest.ProtoReflect.Descriptor instead.
 func (*ListWitnessedHeadsRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{33}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ListWitnessedHeadsRequest) GetConsistency() *Consistency {
@@ -2710,7 +2637,7 @@ type ListWitnessedHeadsResponse struct {
 
 func (x *ListWitnessedHeadsResponse) Reset() {
 	*x = ListWitnessedHeadsResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[34]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2722,7 +2649,7 @@ func (x *ListWitnessedHeadsResponse) String() string {
 func (*ListWitnessedHeadsResponse) ProtoMessage() {}
 
 func (x *ListWitnessedHeadsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[34]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2735,7 +2662,7 @@ func (x *ListWitnessedHeadsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWitnessedHeadsResponse.ProtoReflect.Descriptor instead.
 func (*ListWitnessedHeadsResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{34}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ListWitnessedHeadsResponse) GetHeads() []*WitnessedHead {
@@ -2764,7 +2691,7 @@ type WitnessedHead struct {
 
 func (x *WitnessedHead) Reset() {
 	*x = WitnessedHead{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[35]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2776,7 +2703,7 @@ func (x *WitnessedHead) String() string {
 func (*WitnessedHead) ProtoMessage() {}
 
 func (x *WitnessedHead) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[35]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2789,7 +2716,7 @@ func (x *WitnessedHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WitnessedHead.ProtoReflect.Descriptor instead.
 func (*WitnessedHead) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{35}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *WitnessedHead) GetLog() string {
@@ -2840,7 +2767,7 @@ type ListLeavesWithNameRequest struct {
 
 func (x *ListLeavesWithNameRequest) Reset() {
 	*x = ListLeavesWithNameRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[36]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2852,7 +2779,7 @@ func (x *ListLeavesWithNameRequest) String() string {
 func (*ListLeavesWithNameRequest) ProtoMessage() {}
 
 func (x *ListLeavesWithNameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[36]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2865,7 +2792,7 @@ func (x *ListLeavesWithNameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLeavesWithNameRequest.ProtoReflect.Descriptor instead.
 func (*ListLeavesWithNameRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{36}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ListLeavesWithNameRequest) GetSubject() string {
@@ -2895,7 +2822,7 @@ type ListLeavesWithNameResponse struct {
 
 func (x *ListLeavesWithNameResponse) Reset() {
 	*x = ListLeavesWithNameResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[37]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2907,7 +2834,7 @@ func (x *ListLeavesWithNameResponse) String() string {
 func (*ListLeavesWithNameResponse) ProtoMessage() {}
 
 func (x *ListLeavesWithNameResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[37]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2920,7 +2847,7 @@ func (x *ListLeavesWithNameResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLeavesWithNameResponse.ProtoReflect.Descriptor instead.
 func (*ListLeavesWithNameResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{37}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListLeavesWithNameResponse) GetIndexes() []uint64 {
@@ -3077,13 +3004,8 @@ const file_portcullis_v1_audit_proto_rawDesc = "" +
 	"\amessage\x18\b \x01(\tR\amessage\x12\x1e\n" +
 	"\n" +
 	"suppressed\x18\t \x01(\x04R\n" +
-	"suppressed\"\xaa\x01\n" +
-	"\x13EraseSubjectRequest\x12\x18\n" +
-	"\asubject\x18\x01 \x01(\tR\asubject\x125\n" +
-	"\aoptions\x18\x02 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\x12\x16\n" +
-	"\x06cursor\x18\x03 \x01(\fR\x06cursor\x12*\n" +
-	"\x11forget_not_before\x18\x04 \x01(\bR\x0fforgetNotBefore\"\x86\x01\n" +
-	"\x14EraseSubjectResponse\x12\x1f\n" +
+	"suppressed\"\x87\x01\n" +
+	"\x15EraseSubjectsResponse\x12\x1f\n" +
 	"\vnext_cursor\x18\x01 \x01(\fR\n" +
 	"nextCursor\x12\x18\n" +
 	"\arecords\x18\x02 \x01(\x04R\arecords\x123\n" +
@@ -3170,7 +3092,7 @@ const file_portcullis_v1_audit_proto_rawDesc = "" +
 	"\x1aListLeavesWithNameResponse\x12\x18\n" +
 	"\aindexes\x18\x01 \x03(\x04R\aindexes\x12\x17\n" +
 	"\x04next\x18\x02 \x01(\x04H\x00R\x04next\x88\x01\x01B\a\n" +
-	"\x05_next2\xf0\v\n" +
+	"\x05_next2\x92\v\n" +
 	"\x05Audit\x12Z\n" +
 	"\vGetTreeHead\x12!.portcullis.v1.GetTreeHeadRequest\x1a\".portcullis.v1.GetTreeHeadResponse\"\x04\xb8\xf0\"\x01\x12Y\n" +
 	"\n" +
@@ -3181,9 +3103,8 @@ const file_portcullis_v1_audit_proto_rawDesc = "" +
 	"\x0eProveInclusion\x12$.portcullis.v1.ProveInclusionRequest\x1a%.portcullis.v1.ProveInclusionResponse\"\x04\xb8\xf0\"\x01\x12i\n" +
 	"\x10ProveConsistency\x12&.portcullis.v1.ProveConsistencyRequest\x1a'.portcullis.v1.ProveConsistencyResponse\"\x04\xb8\xf0\"\x01\x12f\n" +
 	"\x0fListSigningKeys\x12%.portcullis.v1.ListSigningKeysRequest\x1a&.portcullis.v1.ListSigningKeysResponse\"\x04\xb8\xf0\"\x01\x12i\n" +
-	"\x10RotateSigningKey\x12&.portcullis.v1.RotateSigningKeyRequest\x1a'.portcullis.v1.RotateSigningKeyResponse\"\x04\xb8\xf0\"\x04\x12]\n" +
-	"\fEraseSubject\x12\".portcullis.v1.EraseSubjectRequest\x1a#.portcullis.v1.EraseSubjectResponse\"\x04\xb8\xf0\"\x04\x12_\n" +
-	"\rEraseSubjects\x12#.portcullis.v1.EraseSubjectsRequest\x1a#.portcullis.v1.EraseSubjectResponse\"\x04\xb8\xf0\"\x04\x12`\n" +
+	"\x10RotateSigningKey\x12&.portcullis.v1.RotateSigningKeyRequest\x1a'.portcullis.v1.RotateSigningKeyResponse\"\x04\xb8\xf0\"\x04\x12`\n" +
+	"\rEraseSubjects\x12#.portcullis.v1.EraseSubjectsRequest\x1a$.portcullis.v1.EraseSubjectsResponse\"\x04\xb8\xf0\"\x04\x12`\n" +
 	"\rPruneAuditLog\x12#.portcullis.v1.PruneAuditLogRequest\x1a$.portcullis.v1.PruneAuditLogResponse\"\x04\xb8\xf0\"\x04\x12o\n" +
 	"\x12ListLeavesWithName\x12(.portcullis.v1.ListLeavesWithNameRequest\x1a).portcullis.v1.ListLeavesWithNameResponse\"\x04\xb8\xf0\"\x01\x12Z\n" +
 	"\vWitnessHead\x12!.portcullis.v1.WitnessHeadRequest\x1a\".portcullis.v1.WitnessHeadResponse\"\x04\xb8\xf0\"\x02\x12o\n" +
@@ -3202,7 +3123,7 @@ func file_portcullis_v1_audit_proto_rawDescGZIP() []byte {
 }
 
 var file_portcullis_v1_audit_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_portcullis_v1_audit_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_portcullis_v1_audit_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_portcullis_v1_audit_proto_goTypes = []any{
 	(AuditRecord_Verification)(0),      // 0: portcullis.v1.AuditRecord.Verification
 	(*TreeHead)(nil),                   // 1: portcullis.v1.TreeHead
@@ -3222,116 +3143,112 @@ var file_portcullis_v1_audit_proto_goTypes = []any{
 	(*ListRefusedCallsRequest)(nil),    // 15: portcullis.v1.ListRefusedCallsRequest
 	(*ListRefusedCallsResponse)(nil),   // 16: portcullis.v1.ListRefusedCallsResponse
 	(*RefusedCall)(nil),                // 17: portcullis.v1.RefusedCall
-	(*EraseSubjectRequest)(nil),        // 18: portcullis.v1.EraseSubjectRequest
-	(*EraseSubjectResponse)(nil),       // 19: portcullis.v1.EraseSubjectResponse
-	(*EraseSubjectsRequest)(nil),       // 20: portcullis.v1.EraseSubjectsRequest
-	(*PruneAuditLogRequest)(nil),       // 21: portcullis.v1.PruneAuditLogRequest
-	(*PruneAuditLogResponse)(nil),      // 22: portcullis.v1.PruneAuditLogResponse
-	(*ProveInclusionRequest)(nil),      // 23: portcullis.v1.ProveInclusionRequest
-	(*ProveInclusionResponse)(nil),     // 24: portcullis.v1.ProveInclusionResponse
-	(*ProveConsistencyRequest)(nil),    // 25: portcullis.v1.ProveConsistencyRequest
-	(*ProveConsistencyResponse)(nil),   // 26: portcullis.v1.ProveConsistencyResponse
-	(*ListSigningKeysRequest)(nil),     // 27: portcullis.v1.ListSigningKeysRequest
-	(*ListSigningKeysResponse)(nil),    // 28: portcullis.v1.ListSigningKeysResponse
-	(*SigningKey)(nil),                 // 29: portcullis.v1.SigningKey
-	(*RotateSigningKeyRequest)(nil),    // 30: portcullis.v1.RotateSigningKeyRequest
-	(*RotateSigningKeyResponse)(nil),   // 31: portcullis.v1.RotateSigningKeyResponse
-	(*WitnessHeadRequest)(nil),         // 32: portcullis.v1.WitnessHeadRequest
-	(*WitnessHeadResponse)(nil),        // 33: portcullis.v1.WitnessHeadResponse
-	(*ListWitnessedHeadsRequest)(nil),  // 34: portcullis.v1.ListWitnessedHeadsRequest
-	(*ListWitnessedHeadsResponse)(nil), // 35: portcullis.v1.ListWitnessedHeadsResponse
-	(*WitnessedHead)(nil),              // 36: portcullis.v1.WitnessedHead
-	(*ListLeavesWithNameRequest)(nil),  // 37: portcullis.v1.ListLeavesWithNameRequest
-	(*ListLeavesWithNameResponse)(nil), // 38: portcullis.v1.ListLeavesWithNameResponse
-	(*timestamppb.Timestamp)(nil),      // 39: google.protobuf.Timestamp
-	(*Consistency)(nil),                // 40: portcullis.v1.Consistency
-	(Decision)(0),                      // 41: portcullis.v1.Decision
+	(*EraseSubjectsResponse)(nil),      // 18: portcullis.v1.EraseSubjectsResponse
+	(*EraseSubjectsRequest)(nil),       // 19: portcullis.v1.EraseSubjectsRequest
+	(*PruneAuditLogRequest)(nil),       // 20: portcullis.v1.PruneAuditLogRequest
+	(*PruneAuditLogResponse)(nil),      // 21: portcullis.v1.PruneAuditLogResponse
+	(*ProveInclusionRequest)(nil),      // 22: portcullis.v1.ProveInclusionRequest
+	(*ProveInclusionResponse)(nil),     // 23: portcullis.v1.ProveInclusionResponse
+	(*ProveConsistencyRequest)(nil),    // 24: portcullis.v1.ProveConsistencyRequest
+	(*ProveConsistencyResponse)(nil),   // 25: portcullis.v1.ProveConsistencyResponse
+	(*ListSigningKeysRequest)(nil),     // 26: portcullis.v1.ListSigningKeysRequest
+	(*ListSigningKeysResponse)(nil),    // 27: portcullis.v1.ListSigningKeysResponse
+	(*SigningKey)(nil),                 // 28: portcullis.v1.SigningKey
+	(*RotateSigningKeyRequest)(nil),    // 29: portcullis.v1.RotateSigningKeyRequest
+	(*RotateSigningKeyResponse)(nil),   // 30: portcullis.v1.RotateSigningKeyResponse
+	(*WitnessHeadRequest)(nil),         // 31: portcullis.v1.WitnessHeadRequest
+	(*WitnessHeadResponse)(nil),        // 32: portcullis.v1.WitnessHeadResponse
+	(*ListWitnessedHeadsRequest)(nil),  // 33: portcullis.v1.ListWitnessedHeadsRequest
+	(*ListWitnessedHeadsResponse)(nil), // 34: portcullis.v1.ListWitnessedHeadsResponse
+	(*WitnessedHead)(nil),              // 35: portcullis.v1.WitnessedHead
+	(*ListLeavesWithNameRequest)(nil),  // 36: portcullis.v1.ListLeavesWithNameRequest
+	(*ListLeavesWithNameResponse)(nil), // 37: portcullis.v1.ListLeavesWithNameResponse
+	(*timestamppb.Timestamp)(nil),      // 38: google.protobuf.Timestamp
+	(*Consistency)(nil),                // 39: portcullis.v1.Consistency
+	(Decision)(0),                      // 40: portcullis.v1.Decision
+	(*Position)(nil),                   // 41: portcullis.v1.Position
 	(*WriteOptions)(nil),               // 42: portcullis.v1.WriteOptions
-	(*Position)(nil),                   // 43: portcullis.v1.Position
 }
 var file_portcullis_v1_audit_proto_depIdxs = []int32{
-	39, // 0: portcullis.v1.TreeHead.time:type_name -> google.protobuf.Timestamp
-	40, // 1: portcullis.v1.GetTreeHeadRequest.consistency:type_name -> portcullis.v1.Consistency
+	38, // 0: portcullis.v1.TreeHead.time:type_name -> google.protobuf.Timestamp
+	39, // 1: portcullis.v1.GetTreeHeadRequest.consistency:type_name -> portcullis.v1.Consistency
 	1,  // 2: portcullis.v1.GetTreeHeadResponse.head:type_name -> portcullis.v1.TreeHead
-	39, // 3: portcullis.v1.ReadLeavesRequest.time:type_name -> google.protobuf.Timestamp
-	40, // 4: portcullis.v1.ReadLeavesRequest.consistency:type_name -> portcullis.v1.Consistency
+	38, // 3: portcullis.v1.ReadLeavesRequest.time:type_name -> google.protobuf.Timestamp
+	39, // 4: portcullis.v1.ReadLeavesRequest.consistency:type_name -> portcullis.v1.Consistency
 	1,  // 5: portcullis.v1.ReadLeavesResponse.head:type_name -> portcullis.v1.TreeHead
 	6,  // 6: portcullis.v1.ReadLeavesResponse.openings:type_name -> portcullis.v1.Opening
-	39, // 7: portcullis.v1.ReadRecordsRequest.time:type_name -> google.protobuf.Timestamp
-	39, // 8: portcullis.v1.ReadRecordsRequest.until:type_name -> google.protobuf.Timestamp
-	40, // 9: portcullis.v1.ReadRecordsRequest.consistency:type_name -> portcullis.v1.Consistency
+	38, // 7: portcullis.v1.ReadRecordsRequest.time:type_name -> google.protobuf.Timestamp
+	38, // 8: portcullis.v1.ReadRecordsRequest.until:type_name -> google.protobuf.Timestamp
+	39, // 9: portcullis.v1.ReadRecordsRequest.consistency:type_name -> portcullis.v1.Consistency
 	9,  // 10: portcullis.v1.ReadRecordsResponse.records:type_name -> portcullis.v1.AuditRecord
 	0,  // 11: portcullis.v1.AuditRecord.verification:type_name -> portcullis.v1.AuditRecord.Verification
-	39, // 12: portcullis.v1.ListDecisionsRequest.since:type_name -> google.protobuf.Timestamp
-	39, // 13: portcullis.v1.ListDecisionsRequest.until:type_name -> google.protobuf.Timestamp
+	38, // 12: portcullis.v1.ListDecisionsRequest.since:type_name -> google.protobuf.Timestamp
+	38, // 13: portcullis.v1.ListDecisionsRequest.until:type_name -> google.protobuf.Timestamp
 	12, // 14: portcullis.v1.ListDecisionsResponse.decisions:type_name -> portcullis.v1.LoggedDecision
 	13, // 15: portcullis.v1.ListDecisionsResponse.gaps:type_name -> portcullis.v1.DecisionGap
 	14, // 16: portcullis.v1.ListDecisionsResponse.rules:type_name -> portcullis.v1.RecordingRules
-	39, // 17: portcullis.v1.LoggedDecision.time:type_name -> google.protobuf.Timestamp
-	41, // 18: portcullis.v1.LoggedDecision.decision:type_name -> portcullis.v1.Decision
-	39, // 19: portcullis.v1.LoggedDecision.as_of:type_name -> google.protobuf.Timestamp
-	39, // 20: portcullis.v1.DecisionGap.since:type_name -> google.protobuf.Timestamp
-	39, // 21: portcullis.v1.DecisionGap.until:type_name -> google.protobuf.Timestamp
-	39, // 22: portcullis.v1.RecordingRules.since:type_name -> google.protobuf.Timestamp
-	39, // 23: portcullis.v1.RecordingRules.until:type_name -> google.protobuf.Timestamp
-	39, // 24: portcullis.v1.ListRefusedCallsRequest.since:type_name -> google.protobuf.Timestamp
+	38, // 17: portcullis.v1.LoggedDecision.time:type_name -> google.protobuf.Timestamp
+	40, // 18: portcullis.v1.LoggedDecision.decision:type_name -> portcullis.v1.Decision
+	38, // 19: portcullis.v1.LoggedDecision.as_of:type_name -> google.protobuf.Timestamp
+	38, // 20: portcullis.v1.DecisionGap.since:type_name -> google.protobuf.Timestamp
+	38, // 21: portcullis.v1.DecisionGap.until:type_name -> google.protobuf.Timestamp
+	38, // 22: portcullis.v1.RecordingRules.since:type_name -> google.protobuf.Timestamp
+	38, // 23: portcullis.v1.RecordingRules.until:type_name -> google.protobuf.Timestamp
+	38, // 24: portcullis.v1.ListRefusedCallsRequest.since:type_name -> google.protobuf.Timestamp
 	17, // 25: portcullis.v1.ListRefusedCallsResponse.calls:type_name -> portcullis.v1.RefusedCall
-	39, // 26: portcullis.v1.RefusedCall.time:type_name -> google.protobuf.Timestamp
-	42, // 27: portcullis.v1.EraseSubjectRequest.options:type_name -> portcullis.v1.WriteOptions
-	43, // 28: portcullis.v1.EraseSubjectResponse.position:type_name -> portcullis.v1.Position
-	42, // 29: portcullis.v1.EraseSubjectsRequest.options:type_name -> portcullis.v1.WriteOptions
-	42, // 30: portcullis.v1.PruneAuditLogRequest.options:type_name -> portcullis.v1.WriteOptions
-	43, // 31: portcullis.v1.PruneAuditLogResponse.position:type_name -> portcullis.v1.Position
-	40, // 32: portcullis.v1.ProveInclusionRequest.consistency:type_name -> portcullis.v1.Consistency
-	1,  // 33: portcullis.v1.ProveInclusionResponse.head:type_name -> portcullis.v1.TreeHead
-	40, // 34: portcullis.v1.ProveConsistencyRequest.consistency:type_name -> portcullis.v1.Consistency
-	1,  // 35: portcullis.v1.ProveConsistencyResponse.from:type_name -> portcullis.v1.TreeHead
-	1,  // 36: portcullis.v1.ProveConsistencyResponse.to:type_name -> portcullis.v1.TreeHead
-	40, // 37: portcullis.v1.ListSigningKeysRequest.consistency:type_name -> portcullis.v1.Consistency
-	29, // 38: portcullis.v1.ListSigningKeysResponse.keys:type_name -> portcullis.v1.SigningKey
-	39, // 39: portcullis.v1.SigningKey.since:type_name -> google.protobuf.Timestamp
-	42, // 40: portcullis.v1.RotateSigningKeyRequest.options:type_name -> portcullis.v1.WriteOptions
-	43, // 41: portcullis.v1.RotateSigningKeyResponse.position:type_name -> portcullis.v1.Position
-	42, // 42: portcullis.v1.WitnessHeadRequest.options:type_name -> portcullis.v1.WriteOptions
-	43, // 43: portcullis.v1.WitnessHeadResponse.position:type_name -> portcullis.v1.Position
-	40, // 44: portcullis.v1.ListWitnessedHeadsRequest.consistency:type_name -> portcullis.v1.Consistency
-	36, // 45: portcullis.v1.ListWitnessedHeadsResponse.heads:type_name -> portcullis.v1.WitnessedHead
-	39, // 46: portcullis.v1.WitnessedHead.seen:type_name -> google.protobuf.Timestamp
-	2,  // 47: portcullis.v1.Audit.GetTreeHead:input_type -> portcullis.v1.GetTreeHeadRequest
-	4,  // 48: portcullis.v1.Audit.ReadLeaves:input_type -> portcullis.v1.ReadLeavesRequest
-	7,  // 49: portcullis.v1.Audit.ReadRecords:input_type -> portcullis.v1.ReadRecordsRequest
-	15, // 50: portcullis.v1.Audit.ListRefusedCalls:input_type -> portcullis.v1.ListRefusedCallsRequest
-	10, // 51: portcullis.v1.Audit.ListDecisions:input_type -> portcullis.v1.ListDecisionsRequest
-	23, // 52: portcullis.v1.Audit.ProveInclusion:input_type -> portcullis.v1.ProveInclusionRequest
-	25, // 53: portcullis.v1.Audit.ProveConsistency:input_type -> portcullis.v1.ProveConsistencyRequest
-	27, // 54: portcullis.v1.Audit.ListSigningKeys:input_type -> portcullis.v1.ListSigningKeysRequest
-	30, // 55: portcullis.v1.Audit.RotateSigningKey:input_type -> portcullis.v1.RotateSigningKeyRequest
-	18, // 56: portcullis.v1.Audit.EraseSubject:input_type -> portcullis.v1.EraseSubjectRequest
-	20, // 57: portcullis.v1.Audit.EraseSubjects:input_type -> portcullis.v1.EraseSubjectsRequest
-	21, // 58: portcullis.v1.Audit.PruneAuditLog:input_type -> portcullis.v1.PruneAuditLogRequest
-	37, // 59: portcullis.v1.Audit.ListLeavesWithName:input_type -> portcullis.v1.ListLeavesWithNameRequest
-	32, // 60: portcullis.v1.Audit.WitnessHead:input_type -> portcullis.v1.WitnessHeadRequest
-	34, // 61: portcullis.v1.Audit.ListWitnessedHeads:input_type -> portcullis.v1.ListWitnessedHeadsRequest
-	3,  // 62: portcullis.v1.Audit.GetTreeHead:output_type -> portcullis.v1.GetTreeHeadResponse
-	5,  // 63: portcullis.v1.Audit.ReadLeaves:output_type -> portcullis.v1.ReadLeavesResponse
-	8,  // 64: portcullis.v1.Audit.ReadRecords:output_type -> portcullis.v1.ReadRecordsResponse
-	16, // 65: portcullis.v1.Audit.ListRefusedCalls:output_type -> portcullis.v1.ListRefusedCallsResponse
-	11, // 66: portcullis.v1.Audit.ListDecisions:output_type -> portcullis.v1.ListDecisionsResponse
-	24, // 67: portcullis.v1.Audit.ProveInclusion:output_type -> portcullis.v1.ProveInclusionResponse
-	26, // 68: portcullis.v1.Audit.ProveConsistency:output_type -> portcullis.v1.ProveConsistencyResponse
-	28, // 69: portcullis.v1.Audit.ListSigningKeys:output_type -> portcullis.v1.ListSigningKeysResponse
-	31, // 70: portcullis.v1.Audit.RotateSigningKey:output_type -> portcullis.v1.RotateSigningKeyResponse
-	19, // 71: portcullis.v1.Audit.EraseSubject:output_type -> portcullis.v1.EraseSubjectResponse
-	19, // 72: portcullis.v1.Audit.EraseSubjects:output_type -> portcullis.v1.EraseSubjectResponse
-	22, // 73: portcullis.v1.Audit.PruneAuditLog:output_type -> portcullis.v1.PruneAuditLogResponse
-	38, // 74: portcullis.v1.Audit.ListLeavesWithName:output_type -> portcullis.v1.ListLeavesWithNameResponse
-	33, // 75: portcullis.v1.Audit.WitnessHead:output_type -> portcullis.v1.WitnessHeadResponse
-	35, // 76: portcullis.v1.Audit.ListWitnessedHeads:output_type -> portcullis.v1.ListWitnessedHeadsResponse
-	62, // [62:77] is the sub-list for method output_type
-	47, // [47:62] is the sub-list for method input_type
-	47, // [47:47] is the sub-list for extension type_name
-	47, // [47:47] is the sub-list for extension extendee
-	0,  // [0:47] is the sub-list for field type_name
+	38, // 26: portcullis.v1.RefusedCall.time:type_name -> google.protobuf.Timestamp
+	41, // 27: portcullis.v1.EraseSubjectsResponse.position:type_name -> portcullis.v1.Position
+	42, // 28: portcullis.v1.EraseSubjectsRequest.options:type_name -> portcullis.v1.WriteOptions
+	42, // 29: portcullis.v1.PruneAuditLogRequest.options:type_name -> portcullis.v1.WriteOptions
+	41, // 30: portcullis.v1.PruneAuditLogResponse.position:type_name -> portcullis.v1.Position
+	39, // 31: portcullis.v1.ProveInclusionRequest.consistency:type_name -> portcullis.v1.Consistency
+	1,  // 32: portcullis.v1.ProveInclusionResponse.head:type_name -> portcullis.v1.TreeHead
+	39, // 33: portcullis.v1.ProveConsistencyRequest.consistency:type_name -> portcullis.v1.Consistency
+	1,  // 34: portcullis.v1.ProveConsistencyResponse.from:type_name -> portcullis.v1.TreeHead
+	1,  // 35: portcullis.v1.ProveConsistencyResponse.to:type_name -> portcullis.v1.TreeHead
+	39, // 36: portcullis.v1.ListSigningKeysRequest.consistency:type_name -> portcullis.v1.Consistency
+	28, // 37: portcullis.v1.ListSigningKeysResponse.keys:type_name -> portcullis.v1.SigningKey
+	38, // 38: portcullis.v1.SigningKey.since:type_name -> google.protobuf.Timestamp
+	42, // 39: portcullis.v1.RotateSigningKeyRequest.options:type_name -> portcullis.v1.WriteOptions
+	41, // 40: portcullis.v1.RotateSigningKeyResponse.position:type_name -> portcullis.v1.Position
+	42, // 41: portcullis.v1.WitnessHeadRequest.options:type_name -> portcullis.v1.WriteOptions
+	41, // 42: portcullis.v1.WitnessHeadResponse.position:type_name -> portcullis.v1.Position
+	39, // 43: portcullis.v1.ListWitnessedHeadsRequest.consistency:type_name -> portcullis.v1.Consistency
+	35, // 44: portcullis.v1.ListWitnessedHeadsResponse.heads:type_name -> portcullis.v1.WitnessedHead
+	38, // 45: portcullis.v1.WitnessedHead.seen:type_name -> google.protobuf.Timestamp
+	2,  // 46: portcullis.v1.Audit.GetTreeHead:input_type -> portcullis.v1.GetTreeHeadRequest
+	4,  // 47: portcullis.v1.Audit.ReadLeaves:input_type -> portcullis.v1.ReadLeavesRequest
+	7,  // 48: portcullis.v1.Audit.ReadRecords:input_type -> portcullis.v1.ReadRecordsRequest
+	15, // 49: portcullis.v1.Audit.ListRefusedCalls:input_type -> portcullis.v1.ListRefusedCallsRequest
+	10, // 50: portcullis.v1.Audit.ListDecisions:input_type -> portcullis.v1.ListDecisionsRequest
+	22, // 51: portcullis.v1.Audit.ProveInclusion:input_type -> portcullis.v1.ProveInclusionRequest
+	24, // 52: portcullis.v1.Audit.ProveConsistency:input_type -> portcullis.v1.ProveConsistencyRequest
+	26, // 53: portcullis.v1.Audit.ListSigningKeys:input_type -> portcullis.v1.ListSigningKeysRequest
+	29, // 54: portcullis.v1.Audit.RotateSigningKey:input_type -> portcullis.v1.RotateSigningKeyRequest
+	19, // 55: portcullis.v1.Audit.EraseSubjects:input_type -> portcullis.v1.EraseSubjectsRequest
+	20, // 56: portcullis.v1.Audit.PruneAuditLog:input_type -> portcullis.v1.PruneAuditLogRequest
+	36, // 57: portcullis.v1.Audit.ListLeavesWithName:input_type -> portcullis.v1.ListLeavesWithNameRequest
+	31, // 58: portcullis.v1.Audit.WitnessHead:input_type -> portcullis.v1.WitnessHeadRequest
+	33, // 59: portcullis.v1.Audit.ListWitnessedHeads:input_type -> portcullis.v1.ListWitnessedHeadsRequest
+	3,  // 60: portcullis.v1.Audit.GetTreeHead:output_type -> portcullis.v1.GetTreeHeadResponse
+	5,  // 61: portcullis.v1.Audit.ReadLeaves:output_type -> portcullis.v1.ReadLeavesResponse
+	8,  // 62: portcullis.v1.Audit.ReadRecords:output_type -> portcullis.v1.ReadRecordsResponse
+	16, // 63: portcullis.v1.Audit.ListRefusedCalls:output_type -> portcullis.v1.ListRefusedCallsResponse
+	11, // 64: portcullis.v1.Audit.ListDecisions:output_type -> portcullis.v1.ListDecisionsResponse
+	23, // 65: portcullis.v1.Audit.ProveInclusion:output_type -> portcullis.v1.ProveInclusionResponse
+	25, // 66: portcullis.v1.Audit.ProveConsistency:output_type -> portcullis.v1.ProveConsistencyResponse
+	27, // 67: portcullis.v1.Audit.ListSigningKeys:output_type -> portcullis.v1.ListSigningKeysResponse
+	30, // 68: portcullis.v1.Audit.RotateSigningKey:output_type -> portcullis.v1.RotateSigningKeyResponse
+	18, // 69: portcullis.v1.Audit.EraseSubjects:output_type -> portcullis.v1.EraseSubjectsResponse
+	21, // 70: portcullis.v1.Audit.PruneAuditLog:output_type -> portcullis.v1.PruneAuditLogResponse
+	37, // 71: portcullis.v1.Audit.ListLeavesWithName:output_type -> portcullis.v1.ListLeavesWithNameResponse
+	32, // 72: portcullis.v1.Audit.WitnessHead:output_type -> portcullis.v1.WitnessHeadResponse
+	34, // 73: portcullis.v1.Audit.ListWitnessedHeads:output_type -> portcullis.v1.ListWitnessedHeadsResponse
+	60, // [60:74] is the sub-list for method output_type
+	46, // [46:60] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_portcullis_v1_audit_proto_init() }
@@ -3353,16 +3270,16 @@ func file_portcullis_v1_audit_proto_init() {
 		(*ReadRecordsRequest_Revision)(nil),
 		(*ReadRecordsRequest_Time)(nil),
 	}
-	file_portcullis_v1_audit_proto_msgTypes[22].OneofWrappers = []any{}
-	file_portcullis_v1_audit_proto_msgTypes[24].OneofWrappers = []any{}
-	file_portcullis_v1_audit_proto_msgTypes[37].OneofWrappers = []any{}
+	file_portcullis_v1_audit_proto_msgTypes[21].OneofWrappers = []any{}
+	file_portcullis_v1_audit_proto_msgTypes[23].OneofWrappers = []any{}
+	file_portcullis_v1_audit_proto_msgTypes[36].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_audit_proto_rawDesc), len(file_portcullis_v1_audit_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   38,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

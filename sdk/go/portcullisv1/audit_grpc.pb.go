@@ -28,7 +28,6 @@ const (
 	Audit_ProveConsistency_FullMethodName   = "/portcullis.v1.Audit/ProveConsistency"
 	Audit_ListSigningKeys_FullMethodName    = "/portcullis.v1.Audit/ListSigningKeys"
 	Audit_RotateSigningKey_FullMethodName   = "/portcullis.v1.Audit/RotateSigningKey"
-	Audit_EraseSubject_FullMethodName       = "/portcullis.v1.Audit/EraseSubject"
 	Audit_EraseSubjects_FullMethodName      = "/portcullis.v1.Audit/EraseSubjects"
 	Audit_PruneAuditLog_FullMethodName      = "/portcullis.v1.Audit/PruneAuditLog"
 	Audit_ListLeavesWithName_FullMethodName = "/portcullis.v1.Audit/ListLeavesWithName"
@@ -63,12 +62,9 @@ type AuditClient interface {
 	ListSigningKeys(ctx context.Context, in *ListSigningKeysRequest, opts ...grpc.CallOption) (*ListSigningKeysResponse, error)
 	// Generates a new key for signing tree heads. Signatures made with earlier keys remain valid.
 	RotateSigningKey(ctx context.Context, in *RotateSigningKeyRequest, opts ...grpc.CallOption) (*RotateSigningKeyResponse, error)
-	// Erases a subject from the audit log and all retained history. Current data must not refer to the subject. Each call
-	// erases one batch; repeat it until `next_cursor` is empty. The subject's deactivations are lifted, so wildcards apply
-	// to the name again.
-	EraseSubject(ctx context.Context, in *EraseSubjectRequest, opts ...grpc.CallOption) (*EraseSubjectResponse, error)
-	// Like `EraseSubject`, for several subjects that share the scans of the data.
-	EraseSubjects(ctx context.Context, in *EraseSubjectsRequest, opts ...grpc.CallOption) (*EraseSubjectResponse, error)
+	// Erases subjects from the audit log and all retained history. Current data must not refer to them. Each call erases one
+	// batch; repeat it until `next_cursor` is empty. Their deactivations are lifted, so wildcards apply to the names again.
+	EraseSubjects(ctx context.Context, in *EraseSubjectsRequest, opts ...grpc.CallOption) (*EraseSubjectsResponse, error)
 	// Deletes exported leaves, and the pseudonyms that only they use. Each call takes one step; repeat it until `position` is
 	// unset.
 	PruneAuditLog(ctx context.Context, in *PruneAuditLogRequest, opts ...grpc.CallOption) (*PruneAuditLogResponse, error)
@@ -216,19 +212,9 @@ func (c *auditClient) RotateSigningKey(ctx context.Context, in *RotateSigningKey
 	return out, nil
 }
 
-func (c *auditClient) EraseSubject(ctx context.Context, in *EraseSubjectRequest, opts ...grpc.CallOption) (*EraseSubjectResponse, error) {
+func (c *auditClient) EraseSubjects(ctx context.Context, in *EraseSubjectsRequest, opts ...grpc.CallOption) (*EraseSubjectsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(EraseSubjectResponse)
-	err := c.cc.Invoke(ctx, Audit_EraseSubject_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *auditClient) EraseSubjects(ctx context.Context, in *EraseSubjectsRequest, opts ...grpc.CallOption) (*EraseSubjectResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(EraseSubjectResponse)
+	out := new(EraseSubjectsResponse)
 	err := c.cc.Invoke(ctx, Audit_EraseSubjects_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
@@ -303,12 +289,9 @@ type AuditServer interface {
 	ListSigningKeys(context.Context, *ListSigningKeysRequest) (*ListSigningKeysResponse, error)
 	// Generates a new key for signing tree heads. Signatures made with earlier keys remain valid.
 	RotateSigningKey(context.Context, *RotateSigningKeyRequest) (*RotateSigningKeyResponse, error)
-	// Erases a subject from the audit log and all retained history. Current data must not refer to the subject. Each call
-	// erases one batch; repeat it until `next_cursor` is empty. The subject's deactivations are lifted, so wildcards apply
-	// to the name again.
-	EraseSubject(context.Context, *EraseSubjectRequest) (*EraseSubjectResponse, error)
-	// Like `EraseSubject`, for several subjects that share the scans of the data.
-	EraseSubjects(context.Context, *EraseSubjectsRequest) (*EraseSubjectResponse, error)
+	// Erases subjects from the audit log and all retained history. Current data must not refer to them. Each call erases one
+	// batch; repeat it until `next_cursor` is empty. Their deactivations are lifted, so wildcards apply to the names again.
+	EraseSubjects(context.Context, *EraseSubjectsRequest) (*EraseSubjectsResponse, error)
 	// Deletes exported leaves, and the pseudonyms that only they use. Each call takes one step; repeat it until `position` is
 	// unset.
 	PruneAuditLog(context.Context, *PruneAuditLogRequest) (*PruneAuditLogResponse, error)
@@ -357,10 +340,7 @@ func (UnimplementedAuditServer) ListSigningKeys(context.Context, *ListSigningKey
 func (UnimplementedAuditServer) RotateSigningKey(context.Context, *RotateSigningKeyRequest) (*RotateSigningKeyResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RotateSigningKey not implemented")
 }
-func (UnimplementedAuditServer) EraseSubject(context.Context, *EraseSubjectRequest) (*EraseSubjectResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method EraseSubject not implemented")
-}
-func (UnimplementedAuditServer) EraseSubjects(context.Context, *EraseSubjectsRequest) (*EraseSubjectResponse, error) {
+func (UnimplementedAuditServer) EraseSubjects(context.Context, *EraseSubjectsRequest) (*EraseSubjectsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method EraseSubjects not implemented")
 }
 func (UnimplementedAuditServer) PruneAuditLog(context.Context, *PruneAuditLogRequest) (*PruneAuditLogResponse, error) {
@@ -530,24 +510,6 @@ func _Audit_RotateSigningKey_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Audit_EraseSubject_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(EraseSubjectRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(AuditServer).EraseSubject(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Audit_EraseSubject_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(AuditServer).EraseSubject(ctx, req.(*EraseSubjectRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 func _Audit_EraseSubjects_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(EraseSubjectsRequest)
 	if err := dec(in); err != nil {
@@ -664,10 +626,6 @@ var Audit_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RotateSigningKey",
 			Handler:    _Audit_RotateSigningKey_Handler,
-		},
-		{
-			MethodName: "EraseSubject",
-			Handler:    _Audit_EraseSubject_Handler,
 		},
 		{
 			MethodName: "EraseSubjects",

@@ -956,7 +956,9 @@ type LookupPermissionsRequest struct {
 	// The required consistency. Defaults to linearizable.
 	Consistency *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	// The context for evaluating caveats, as a JSON object. Optional.
-	Context       string `protobuf:"bytes,5,opt,name=context,proto3" json:"context,omitempty"`
+	Context string `protobuf:"bytes,5,opt,name=context,proto3" json:"context,omitempty"`
+	// Relationships that hold for this call only, at most 100. Giving any requires the right `contextualize`.
+	Relationships []string `protobuf:"bytes,6,rep,name=relationships,proto3" json:"relationships,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1024,6 +1026,13 @@ func (x *LookupPermissionsRequest) GetContext() string {
 		return x.Context
 	}
 	return ""
+}
+
+func (x *LookupPermissionsRequest) GetRelationships() []string {
+	if x != nil {
+		return x.Relationships
+	}
+	return nil
 }
 
 // The response of `Authorization.LookupPermissions`.
@@ -1163,7 +1172,9 @@ type ExplainRequest struct {
 	// The check to explain.
 	Item *CheckItem `protobuf:"bytes,2,opt,name=item,proto3" json:"item,omitempty"`
 	// The required consistency. Defaults to linearizable.
-	Consistency   *Consistency `protobuf:"bytes,3,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	Consistency *Consistency `protobuf:"bytes,3,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	// Relationships that hold for this call only, at most 100. Giving any requires the right `contextualize`.
+	Relationships []string `protobuf:"bytes,4,rep,name=relationships,proto3" json:"relationships,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1215,6 +1226,13 @@ func (x *ExplainRequest) GetItem() *CheckItem {
 func (x *ExplainRequest) GetConsistency() *Consistency {
 	if x != nil {
 		return x.Consistency
+	}
+	return nil
+}
+
+func (x *ExplainRequest) GetRelationships() []string {
+	if x != nil {
+		return x.Relationships
 	}
 	return nil
 }
@@ -1786,7 +1804,9 @@ type LookupPastSubjectsRequest struct {
 	// The start of the period, as `at_exact` or `at_exact_time`. If unset, only the moment given by `last` is examined.
 	First *Consistency `protobuf:"bytes,6,opt,name=first,proto3" json:"first,omitempty"`
 	// The end of the period, as `at_exact`, `at_exact_time`, or `linearizable` for the present. Defaults to the present.
-	Last          *Consistency `protobuf:"bytes,7,opt,name=last,proto3" json:"last,omitempty"`
+	Last *Consistency `protobuf:"bytes,7,opt,name=last,proto3" json:"last,omitempty"`
+	// Whether to return `access` instead of `subjects`, for up to 50,000 intervals.
+	IncludeGrants bool `protobuf:"varint,8,opt,name=include_grants,json=includeGrants,proto3" json:"include_grants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1870,11 +1890,20 @@ func (x *LookupPastSubjectsRequest) GetLast() *Consistency {
 	return nil
 }
 
+func (x *LookupPastSubjectsRequest) GetIncludeGrants() bool {
+	if x != nil {
+		return x.IncludeGrants
+	}
+	return false
+}
+
 // A batch of results of `Authorization.LookupPastSubjects`.
 type LookupPastSubjectsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The subjects. A subject appears once for each continuous interval in which it had the permission through the same grants.
-	Subjects      []*PastSubject `protobuf:"bytes,1,rep,name=subjects,proto3" json:"subjects,omitempty"`
+	Subjects []*PastSubject `protobuf:"bytes,1,rep,name=subjects,proto3" json:"subjects,omitempty"`
+	// With `include_grants`: the intervals with the grants and requests behind them, ordered by subject and then by time.
+	Access        []*PastAccess `protobuf:"bytes,2,rep,name=access,proto3" json:"access,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1912,6 +1941,13 @@ func (*LookupPastSubjectsResponse) Descriptor() ([]byte, []int) {
 func (x *LookupPastSubjectsResponse) GetSubjects() []*PastSubject {
 	if x != nil {
 		return x.Subjects
+	}
+	return nil
+}
+
+func (x *LookupPastSubjectsResponse) GetAccess() []*PastAccess {
+	if x != nil {
+		return x.Access
 	}
 	return nil
 }
@@ -1998,6 +2034,117 @@ func (x *PastSubject) GetTruncated() bool {
 	return false
 }
 
+// An interval in which a subject had a permission through the same grants.
+type PastAccess struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The subject, the interval and the path.
+	Interval *PastSubject `protobuf:"bytes,1,opt,name=interval,proto3" json:"interval,omitempty"`
+	// The grants on the path.
+	Grants        []*GrantSource `protobuf:"bytes,2,rep,name=grants,proto3" json:"grants,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PastAccess) Reset() {
+	*x = PastAccess{}
+	mi := &file_portcullis_v1_authorization_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PastAccess) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PastAccess) ProtoMessage() {}
+
+func (x *PastAccess) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_authorization_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PastAccess.ProtoReflect.Descriptor instead.
+func (*PastAccess) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_authorization_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *PastAccess) GetInterval() *PastSubject {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+func (x *PastAccess) GetGrants() []*GrantSource {
+	if x != nil {
+		return x.Grants
+	}
+	return nil
+}
+
+// A grant, and where it came from.
+type GrantSource struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The grant, in its present state.
+	Grant *Grant `protobuf:"bytes,1,opt,name=grant,proto3" json:"grant,omitempty"`
+	// Its request, and then the renewals that were approved before the interval ended. Their reviews name the approvers,
+	// except that emergency access is reviewed after its use. Empty if it was granted directly.
+	Requests      []*AccessRequest `protobuf:"bytes,2,rep,name=requests,proto3" json:"requests,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GrantSource) Reset() {
+	*x = GrantSource{}
+	mi := &file_portcullis_v1_authorization_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GrantSource) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GrantSource) ProtoMessage() {}
+
+func (x *GrantSource) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_authorization_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GrantSource.ProtoReflect.Descriptor instead.
+func (*GrantSource) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_authorization_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *GrantSource) GetGrant() *Grant {
+	if x != nil {
+		return x.Grant
+	}
+	return nil
+}
+
+func (x *GrantSource) GetRequests() []*AccessRequest {
+	if x != nil {
+		return x.Requests
+	}
+	return nil
+}
+
 // A point in history.
 type Moment struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2011,7 +2158,7 @@ type Moment struct {
 
 func (x *Moment) Reset() {
 	*x = Moment{}
-	mi := &file_portcullis_v1_authorization_proto_msgTypes[26]
+	mi := &file_portcullis_v1_authorization_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2023,7 +2170,7 @@ func (x *Moment) String() string {
 func (*Moment) ProtoMessage() {}
 
 func (x *Moment) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_authorization_proto_msgTypes[26]
+	mi := &file_portcullis_v1_authorization_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2036,7 +2183,7 @@ func (x *Moment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Moment.ProtoReflect.Descriptor instead.
 func (*Moment) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_authorization_proto_rawDescGZIP(), []int{26}
+	return file_portcullis_v1_authorization_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Moment) GetTime() *timestamppb.Timestamp {
@@ -2057,7 +2204,7 @@ var File_portcullis_v1_authorization_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_authorization_proto_rawDesc = "" +
 	"\n" +
-	"!portcullis/v1/authorization.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"{\n" +
+	"!portcullis/v1/authorization.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a#portcullis/v1/access_requests.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"{\n" +
 	"\tCheckItem\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x1e\n" +
 	"\n" +
@@ -2122,13 +2269,14 @@ const file_portcullis_v1_authorization_proto_rawDesc = "" +
 	"\ferror_reason\x18\x03 \x01(\tR\verrorReason\x12#\n" +
 	"\rerror_message\x18\x04 \x01(\tR\ferrorMessage\x12\x18\n" +
 	"\amissing\x18\x05 \x03(\tR\amissing\x12\x19\n" +
-	"\bgrant_id\x18\x06 \x01(\tR\agrantId\"\xc0\x01\n" +
+	"\bgrant_id\x18\x06 \x01(\tR\agrantId\"\xec\x01\n" +
 	"\x18LookupPermissionsRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x1a\n" +
 	"\bresource\x18\x03 \x01(\tR\bresource\x12<\n" +
 	"\vconsistency\x18\x04 \x01(\v2\x1a.portcullis.v1.ConsistencyR\vconsistency\x12\x18\n" +
-	"\acontext\x18\x05 \x01(\tR\acontext\"\xd2\x01\n" +
+	"\acontext\x18\x05 \x01(\tR\acontext\x12*\n" +
+	"\rrelationships\x18\x06 \x03(\tB\x04\xb8\xf0\"\x0eR\rrelationships\"\xd2\x01\n" +
 	"\x19LookupPermissionsResponse\x12 \n" +
 	"\vpermissions\x18\x01 \x03(\tR\vpermissions\x12\x10\n" +
 	"\x03all\x18\x02 \x01(\bR\x03all\x129\n" +
@@ -2140,11 +2288,12 @@ const file_portcullis_v1_authorization_proto_rawDesc = "" +
 	"\n" +
 	"permission\x18\x01 \x01(\tR\n" +
 	"permission\x12\x18\n" +
-	"\amissing\x18\x02 \x03(\tR\amissing\"\x94\x01\n" +
+	"\amissing\x18\x02 \x03(\tR\amissing\"\xc0\x01\n" +
 	"\x0eExplainRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12,\n" +
 	"\x04item\x18\x02 \x01(\v2\x18.portcullis.v1.CheckItemR\x04item\x12<\n" +
-	"\vconsistency\x18\x03 \x01(\v2\x1a.portcullis.v1.ConsistencyR\vconsistency\"\xcf\x01\n" +
+	"\vconsistency\x18\x03 \x01(\v2\x1a.portcullis.v1.ConsistencyR\vconsistency\x12*\n" +
+	"\rrelationships\x18\x04 \x03(\tB\x04\xb8\xf0\"\x0eR\rrelationships\"\xcf\x01\n" +
 	"\x0fExplainResponse\x123\n" +
 	"\bdecision\x18\x01 \x01(\x0e2\x17.portcullis.v1.DecisionR\bdecision\x129\n" +
 	"\n" +
@@ -2195,7 +2344,7 @@ const file_portcullis_v1_authorization_proto_rawDesc = "" +
 	"\fFoundSubject\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x18\n" +
 	"\amissing\x18\x02 \x03(\tR\amissing\x127\n" +
-	"\bexcluded\x18\x03 \x03(\v2\x1b.portcullis.v1.FoundSubjectR\bexcluded\"\x8e\x02\n" +
+	"\bexcluded\x18\x03 \x03(\v2\x1b.portcullis.v1.FoundSubjectR\bexcluded\"\xbb\x02\n" +
 	"\x19LookupPastSubjectsRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1e\n" +
 	"\n" +
@@ -2205,15 +2354,24 @@ const file_portcullis_v1_authorization_proto_rawDesc = "" +
 	"\fsubject_type\x18\x04 \x01(\tR\vsubjectType\x12\x18\n" +
 	"\acontext\x18\x05 \x01(\tR\acontext\x120\n" +
 	"\x05first\x18\x06 \x01(\v2\x1a.portcullis.v1.ConsistencyR\x05first\x12.\n" +
-	"\x04last\x18\a \x01(\v2\x1a.portcullis.v1.ConsistencyR\x04last\"T\n" +
+	"\x04last\x18\a \x01(\v2\x1a.portcullis.v1.ConsistencyR\x04last\x12+\n" +
+	"\x0einclude_grants\x18\b \x01(\bB\x04\xb8\xf0\"\x0eR\rincludeGrants\"\x87\x01\n" +
 	"\x1aLookupPastSubjectsResponse\x126\n" +
-	"\bsubjects\x18\x01 \x03(\v2\x1a.portcullis.v1.PastSubjectR\bsubjects\"\xd2\x01\n" +
+	"\bsubjects\x18\x01 \x03(\v2\x1a.portcullis.v1.PastSubjectR\bsubjects\x121\n" +
+	"\x06access\x18\x02 \x03(\v2\x19.portcullis.v1.PastAccessR\x06access\"\xd2\x01\n" +
 	"\vPastSubject\x125\n" +
 	"\asubject\x18\x01 \x01(\v2\x1b.portcullis.v1.FoundSubjectR\asubject\x12+\n" +
 	"\x05since\x18\x02 \x01(\v2\x15.portcullis.v1.MomentR\x05since\x12+\n" +
 	"\x05until\x18\x03 \x01(\v2\x15.portcullis.v1.MomentR\x05until\x12\x14\n" +
 	"\x05steps\x18\x04 \x03(\tR\x05steps\x12\x1c\n" +
-	"\ttruncated\x18\x05 \x01(\bR\ttruncated\"m\n" +
+	"\ttruncated\x18\x05 \x01(\bR\ttruncated\"x\n" +
+	"\n" +
+	"PastAccess\x126\n" +
+	"\binterval\x18\x01 \x01(\v2\x1a.portcullis.v1.PastSubjectR\binterval\x122\n" +
+	"\x06grants\x18\x02 \x03(\v2\x1a.portcullis.v1.GrantSourceR\x06grants\"s\n" +
+	"\vGrantSource\x12*\n" +
+	"\x05grant\x18\x01 \x01(\v2\x14.portcullis.v1.GrantR\x05grant\x128\n" +
+	"\brequests\x18\x02 \x03(\v2\x1c.portcullis.v1.AccessRequestR\brequests\"m\n" +
 	"\x06Moment\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x123\n" +
 	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition*e\n" +
@@ -2248,7 +2406,7 @@ func file_portcullis_v1_authorization_proto_rawDescGZIP() []byte {
 }
 
 var file_portcullis_v1_authorization_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_portcullis_v1_authorization_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_portcullis_v1_authorization_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_portcullis_v1_authorization_proto_goTypes = []any{
 	(Decision)(0),                      // 0: portcullis.v1.Decision
 	(*CheckItem)(nil),                  // 1: portcullis.v1.CheckItem
@@ -2277,77 +2435,86 @@ var file_portcullis_v1_authorization_proto_goTypes = []any{
 	(*LookupPastSubjectsRequest)(nil),  // 24: portcullis.v1.LookupPastSubjectsRequest
 	(*LookupPastSubjectsResponse)(nil), // 25: portcullis.v1.LookupPastSubjectsResponse
 	(*PastSubject)(nil),                // 26: portcullis.v1.PastSubject
-	(*Moment)(nil),                     // 27: portcullis.v1.Moment
-	(*Consistency)(nil),                // 28: portcullis.v1.Consistency
-	(*Position)(nil),                   // 29: portcullis.v1.Position
-	(*timestamppb.Timestamp)(nil),      // 30: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),        // 31: google.protobuf.Duration
+	(*PastAccess)(nil),                 // 27: portcullis.v1.PastAccess
+	(*GrantSource)(nil),                // 28: portcullis.v1.GrantSource
+	(*Moment)(nil),                     // 29: portcullis.v1.Moment
+	(*Consistency)(nil),                // 30: portcullis.v1.Consistency
+	(*Position)(nil),                   // 31: portcullis.v1.Position
+	(*timestamppb.Timestamp)(nil),      // 32: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),        // 33: google.protobuf.Duration
+	(*Grant)(nil),                      // 34: portcullis.v1.Grant
+	(*AccessRequest)(nil),              // 35: portcullis.v1.AccessRequest
 }
 var file_portcullis_v1_authorization_proto_depIdxs = []int32{
 	1,  // 0: portcullis.v1.CheckRequest.item:type_name -> portcullis.v1.CheckItem
-	28, // 1: portcullis.v1.CheckRequest.consistency:type_name -> portcullis.v1.Consistency
-	29, // 2: portcullis.v1.Evaluation.position:type_name -> portcullis.v1.Position
+	30, // 1: portcullis.v1.CheckRequest.consistency:type_name -> portcullis.v1.Consistency
+	31, // 2: portcullis.v1.Evaluation.position:type_name -> portcullis.v1.Position
 	4,  // 3: portcullis.v1.Evaluation.lease:type_name -> portcullis.v1.LeaseUsed
-	30, // 4: portcullis.v1.Evaluation.as_of:type_name -> google.protobuf.Timestamp
+	32, // 4: portcullis.v1.Evaluation.as_of:type_name -> google.protobuf.Timestamp
 	0,  // 5: portcullis.v1.CheckResponse.decision:type_name -> portcullis.v1.Decision
 	3,  // 6: portcullis.v1.CheckResponse.evaluation:type_name -> portcullis.v1.Evaluation
 	1,  // 7: portcullis.v1.StreamCheckRequest.item:type_name -> portcullis.v1.CheckItem
-	28, // 8: portcullis.v1.StreamCheckRequest.consistency:type_name -> portcullis.v1.Consistency
+	30, // 8: portcullis.v1.StreamCheckRequest.consistency:type_name -> portcullis.v1.Consistency
 	5,  // 9: portcullis.v1.StreamCheckResponse.result:type_name -> portcullis.v1.CheckResponse
 	1,  // 10: portcullis.v1.WatchCheckRequest.item:type_name -> portcullis.v1.CheckItem
-	31, // 11: portcullis.v1.WatchCheckRequest.heartbeat_interval:type_name -> google.protobuf.Duration
+	33, // 11: portcullis.v1.WatchCheckRequest.heartbeat_interval:type_name -> google.protobuf.Duration
 	5,  // 12: portcullis.v1.WatchCheckResponse.result:type_name -> portcullis.v1.CheckResponse
-	31, // 13: portcullis.v1.WatchCheckResponse.valid_for:type_name -> google.protobuf.Duration
+	33, // 13: portcullis.v1.WatchCheckResponse.valid_for:type_name -> google.protobuf.Duration
 	1,  // 14: portcullis.v1.BatchCheckRequest.items:type_name -> portcullis.v1.CheckItem
-	28, // 15: portcullis.v1.BatchCheckRequest.consistency:type_name -> portcullis.v1.Consistency
+	30, // 15: portcullis.v1.BatchCheckRequest.consistency:type_name -> portcullis.v1.Consistency
 	12, // 16: portcullis.v1.BatchCheckResponse.results:type_name -> portcullis.v1.BatchCheckResult
 	3,  // 17: portcullis.v1.BatchCheckResponse.evaluation:type_name -> portcullis.v1.Evaluation
 	0,  // 18: portcullis.v1.BatchCheckResult.decision:type_name -> portcullis.v1.Decision
-	28, // 19: portcullis.v1.LookupPermissionsRequest.consistency:type_name -> portcullis.v1.Consistency
+	30, // 19: portcullis.v1.LookupPermissionsRequest.consistency:type_name -> portcullis.v1.Consistency
 	3,  // 20: portcullis.v1.LookupPermissionsResponse.evaluation:type_name -> portcullis.v1.Evaluation
 	15, // 21: portcullis.v1.LookupPermissionsResponse.conditional:type_name -> portcullis.v1.ConditionalPermission
 	1,  // 22: portcullis.v1.ExplainRequest.item:type_name -> portcullis.v1.CheckItem
-	28, // 23: portcullis.v1.ExplainRequest.consistency:type_name -> portcullis.v1.Consistency
+	30, // 23: portcullis.v1.ExplainRequest.consistency:type_name -> portcullis.v1.Consistency
 	0,  // 24: portcullis.v1.ExplainResponse.decision:type_name -> portcullis.v1.Decision
 	3,  // 25: portcullis.v1.ExplainResponse.evaluation:type_name -> portcullis.v1.Evaluation
-	28, // 26: portcullis.v1.LookupResourcesRequest.consistency:type_name -> portcullis.v1.Consistency
+	30, // 26: portcullis.v1.LookupResourcesRequest.consistency:type_name -> portcullis.v1.Consistency
 	20, // 27: portcullis.v1.LookupResourcesResponse.resources:type_name -> portcullis.v1.FoundResource
 	3,  // 28: portcullis.v1.LookupResourcesResponse.evaluation:type_name -> portcullis.v1.Evaluation
-	28, // 29: portcullis.v1.LookupSubjectsRequest.consistency:type_name -> portcullis.v1.Consistency
+	30, // 29: portcullis.v1.LookupSubjectsRequest.consistency:type_name -> portcullis.v1.Consistency
 	23, // 30: portcullis.v1.LookupSubjectsResponse.subjects:type_name -> portcullis.v1.FoundSubject
 	3,  // 31: portcullis.v1.LookupSubjectsResponse.evaluation:type_name -> portcullis.v1.Evaluation
 	23, // 32: portcullis.v1.FoundSubject.excluded:type_name -> portcullis.v1.FoundSubject
-	28, // 33: portcullis.v1.LookupPastSubjectsRequest.first:type_name -> portcullis.v1.Consistency
-	28, // 34: portcullis.v1.LookupPastSubjectsRequest.last:type_name -> portcullis.v1.Consistency
+	30, // 33: portcullis.v1.LookupPastSubjectsRequest.first:type_name -> portcullis.v1.Consistency
+	30, // 34: portcullis.v1.LookupPastSubjectsRequest.last:type_name -> portcullis.v1.Consistency
 	26, // 35: portcullis.v1.LookupPastSubjectsResponse.subjects:type_name -> portcullis.v1.PastSubject
-	23, // 36: portcullis.v1.PastSubject.subject:type_name -> portcullis.v1.FoundSubject
-	27, // 37: portcullis.v1.PastSubject.since:type_name -> portcullis.v1.Moment
-	27, // 38: portcullis.v1.PastSubject.until:type_name -> portcullis.v1.Moment
-	30, // 39: portcullis.v1.Moment.time:type_name -> google.protobuf.Timestamp
-	29, // 40: portcullis.v1.Moment.position:type_name -> portcullis.v1.Position
-	2,  // 41: portcullis.v1.Authorization.Check:input_type -> portcullis.v1.CheckRequest
-	10, // 42: portcullis.v1.Authorization.BatchCheck:input_type -> portcullis.v1.BatchCheckRequest
-	6,  // 43: portcullis.v1.Authorization.StreamCheck:input_type -> portcullis.v1.StreamCheckRequest
-	8,  // 44: portcullis.v1.Authorization.WatchCheck:input_type -> portcullis.v1.WatchCheckRequest
-	13, // 45: portcullis.v1.Authorization.LookupPermissions:input_type -> portcullis.v1.LookupPermissionsRequest
-	16, // 46: portcullis.v1.Authorization.Explain:input_type -> portcullis.v1.ExplainRequest
-	18, // 47: portcullis.v1.Authorization.LookupResources:input_type -> portcullis.v1.LookupResourcesRequest
-	21, // 48: portcullis.v1.Authorization.LookupSubjects:input_type -> portcullis.v1.LookupSubjectsRequest
-	24, // 49: portcullis.v1.Authorization.LookupPastSubjects:input_type -> portcullis.v1.LookupPastSubjectsRequest
-	5,  // 50: portcullis.v1.Authorization.Check:output_type -> portcullis.v1.CheckResponse
-	11, // 51: portcullis.v1.Authorization.BatchCheck:output_type -> portcullis.v1.BatchCheckResponse
-	7,  // 52: portcullis.v1.Authorization.StreamCheck:output_type -> portcullis.v1.StreamCheckResponse
-	9,  // 53: portcullis.v1.Authorization.WatchCheck:output_type -> portcullis.v1.WatchCheckResponse
-	14, // 54: portcullis.v1.Authorization.LookupPermissions:output_type -> portcullis.v1.LookupPermissionsResponse
-	17, // 55: portcullis.v1.Authorization.Explain:output_type -> portcullis.v1.ExplainResponse
-	19, // 56: portcullis.v1.Authorization.LookupResources:output_type -> portcullis.v1.LookupResourcesResponse
-	22, // 57: portcullis.v1.Authorization.LookupSubjects:output_type -> portcullis.v1.LookupSubjectsResponse
-	25, // 58: portcullis.v1.Authorization.LookupPastSubjects:output_type -> portcullis.v1.LookupPastSubjectsResponse
-	50, // [50:59] is the sub-list for method output_type
-	41, // [41:50] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	27, // 36: portcullis.v1.LookupPastSubjectsResponse.access:type_name -> portcullis.v1.PastAccess
+	23, // 37: portcullis.v1.PastSubject.subject:type_name -> portcullis.v1.FoundSubject
+	29, // 38: portcullis.v1.PastSubject.since:type_name -> portcullis.v1.Moment
+	29, // 39: portcullis.v1.PastSubject.until:type_name -> portcullis.v1.Moment
+	26, // 40: portcullis.v1.PastAccess.interval:type_name -> portcullis.v1.PastSubject
+	28, // 41: portcullis.v1.PastAccess.grants:type_name -> portcullis.v1.GrantSource
+	34, // 42: portcullis.v1.GrantSource.grant:type_name -> portcullis.v1.Grant
+	35, // 43: portcullis.v1.GrantSource.requests:type_name -> portcullis.v1.AccessRequest
+	32, // 44: portcullis.v1.Moment.time:type_name -> google.protobuf.Timestamp
+	31, // 45: portcullis.v1.Moment.position:type_name -> portcullis.v1.Position
+	2,  // 46: portcullis.v1.Authorization.Check:input_type -> portcullis.v1.CheckRequest
+	10, // 47: portcullis.v1.Authorization.BatchCheck:input_type -> portcullis.v1.BatchCheckRequest
+	6,  // 48: portcullis.v1.Authorization.StreamCheck:input_type -> portcullis.v1.StreamCheckRequest
+	8,  // 49: portcullis.v1.Authorization.WatchCheck:input_type -> portcullis.v1.WatchCheckRequest
+	13, // 50: portcullis.v1.Authorization.LookupPermissions:input_type -> portcullis.v1.LookupPermissionsRequest
+	16, // 51: portcullis.v1.Authorization.Explain:input_type -> portcullis.v1.ExplainRequest
+	18, // 52: portcullis.v1.Authorization.LookupResources:input_type -> portcullis.v1.LookupResourcesRequest
+	21, // 53: portcullis.v1.Authorization.LookupSubjects:input_type -> portcullis.v1.LookupSubjectsRequest
+	24, // 54: portcullis.v1.Authorization.LookupPastSubjects:input_type -> portcullis.v1.LookupPastSubjectsRequest
+	5,  // 55: portcullis.v1.Authorization.Check:output_type -> portcullis.v1.CheckResponse
+	11, // 56: portcullis.v1.Authorization.BatchCheck:output_type -> portcullis.v1.BatchCheckResponse
+	7,  // 57: portcullis.v1.Authorization.StreamCheck:output_type -> portcullis.v1.StreamCheckResponse
+	9,  // 58: portcullis.v1.Authorization.WatchCheck:output_type -> portcullis.v1.WatchCheckResponse
+	14, // 59: portcullis.v1.Authorization.LookupPermissions:output_type -> portcullis.v1.LookupPermissionsResponse
+	17, // 60: portcullis.v1.Authorization.Explain:output_type -> portcullis.v1.ExplainResponse
+	19, // 61: portcullis.v1.Authorization.LookupResources:output_type -> portcullis.v1.LookupResourcesResponse
+	22, // 62: portcullis.v1.Authorization.LookupSubjects:output_type -> portcullis.v1.LookupSubjectsResponse
+	25, // 63: portcullis.v1.Authorization.LookupPastSubjects:output_type -> portcullis.v1.LookupPastSubjectsResponse
+	55, // [55:64] is the sub-list for method output_type
+	46, // [46:55] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_portcullis_v1_authorization_proto_init() }
@@ -2355,6 +2522,7 @@ func file_portcullis_v1_authorization_proto_init() {
 	if File_portcullis_v1_authorization_proto != nil {
 		return
 	}
+	file_portcullis_v1_access_requests_proto_init()
 	file_portcullis_v1_common_proto_init()
 	file_portcullis_v1_options_proto_init()
 	type x struct{}
@@ -2363,7 +2531,7 @@ func file_portcullis_v1_authorization_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_authorization_proto_rawDesc), len(file_portcullis_v1_authorization_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   27,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

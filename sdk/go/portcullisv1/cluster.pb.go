@@ -10,6 +10,7 @@ import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
+	fieldmaskpb "google.golang.org/protobuf/types/known/fieldmaskpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
@@ -234,6 +235,10 @@ type StatusResponse struct {
 	AnsweredBy uint64 `protobuf:"varint,5,opt,name=answered_by,json=answeredBy,proto3" json:"answered_by,omitempty"`
 	// The active cluster version, which determines the available commands, or 0 if the node cannot read it.
 	ActiveVersion uint32 `protobuf:"varint,6,opt,name=active_version,json=activeVersion,proto3" json:"active_version,omitempty"`
+	// The leader's report on replication.
+	Replication *ReplicationStatus `protobuf:"bytes,7,opt,name=replication,proto3" json:"replication,omitempty"`
+	// The members that are loading their data.
+	Loading       *LoadProgress `protobuf:"bytes,8,opt,name=loading,proto3" json:"loading,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -308,6 +313,20 @@ func (x *StatusResponse) GetActiveVersion() uint32 {
 		return x.ActiveVersion
 	}
 	return 0
+}
+
+func (x *StatusResponse) GetReplication() *ReplicationStatus {
+	if x != nil {
+		return x.Replication
+	}
+	return nil
+}
+
+func (x *StatusResponse) GetLoading() *LoadProgress {
+	if x != nil {
+		return x.Loading
+	}
+	return nil
 }
 
 // A member of the cluster.
@@ -555,46 +574,8 @@ func (x *Lease) GetPending() uint64 {
 	return 0
 }
 
-// The request for `Cluster.GetReplicationStatus`.
-type GetReplicationStatusRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *GetReplicationStatusRequest) Reset() {
-	*x = GetReplicationStatusRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[6]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *GetReplicationStatusRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*GetReplicationStatusRequest) ProtoMessage() {}
-
-func (x *GetReplicationStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[6]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use GetReplicationStatusRequest.ProtoReflect.Descriptor instead.
-func (*GetReplicationStatusRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{6}
-}
-
-// The response of `Cluster.GetReplicationStatus`. Empty if no leader responded, or if the leader's binary predates this
-// call.
-type GetReplicationStatusResponse struct {
+// Each member's replication progress as the leader sees it. Empty if no leader responded.
+type ReplicationStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The ID of the leader that reported the status.
 	Leader uint64 `protobuf:"varint,1,opt,name=leader,proto3" json:"leader,omitempty"`
@@ -608,21 +589,21 @@ type GetReplicationStatusResponse struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *GetReplicationStatusResponse) Reset() {
-	*x = GetReplicationStatusResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[7]
+func (x *ReplicationStatus) Reset() {
+	*x = ReplicationStatus{}
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *GetReplicationStatusResponse) String() string {
+func (x *ReplicationStatus) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*GetReplicationStatusResponse) ProtoMessage() {}
+func (*ReplicationStatus) ProtoMessage() {}
 
-func (x *GetReplicationStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[7]
+func (x *ReplicationStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -633,33 +614,33 @@ func (x *GetReplicationStatusResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use GetReplicationStatusResponse.ProtoReflect.Descriptor instead.
-func (*GetReplicationStatusResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{7}
+// Deprecated: Use ReplicationStatus.ProtoReflect.Descriptor instead.
+func (*ReplicationStatus) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
-func (x *GetReplicationStatusResponse) GetLeader() uint64 {
+func (x *ReplicationStatus) GetLeader() uint64 {
 	if x != nil {
 		return x.Leader
 	}
 	return 0
 }
 
-func (x *GetReplicationStatusResponse) GetLastLog() uint64 {
+func (x *ReplicationStatus) GetLastLog() uint64 {
 	if x != nil {
 		return x.LastLog
 	}
 	return 0
 }
 
-func (x *GetReplicationStatusResponse) GetCommitted() uint64 {
+func (x *ReplicationStatus) GetCommitted() uint64 {
 	if x != nil {
 		return x.Committed
 	}
 	return 0
 }
 
-func (x *GetReplicationStatusResponse) GetPeers() []*PeerReplication {
+func (x *ReplicationStatus) GetPeers() []*PeerReplication {
 	if x != nil {
 		return x.Peers
 	}
@@ -686,7 +667,7 @@ type PeerReplication struct {
 
 func (x *PeerReplication) Reset() {
 	*x = PeerReplication{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[8]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -698,7 +679,7 @@ func (x *PeerReplication) String() string {
 func (*PeerReplication) ProtoMessage() {}
 
 func (x *PeerReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[8]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -711,7 +692,7 @@ func (x *PeerReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerReplication.ProtoReflect.Descriptor instead.
 func (*PeerReplication) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PeerReplication) GetId() uint64 {
@@ -749,45 +730,8 @@ func (x *PeerReplication) GetBehindBytes() uint64 {
 	return 0
 }
 
-// The request for `Cluster.GetLoadProgress`.
-type GetLoadProgressRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *GetLoadProgressRequest) Reset() {
-	*x = GetLoadProgressRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[9]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *GetLoadProgressRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*GetLoadProgressRequest) ProtoMessage() {}
-
-func (x *GetLoadProgressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[9]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use GetLoadProgressRequest.ProtoReflect.Descriptor instead.
-func (*GetLoadProgressRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{9}
-}
-
-// The response of `Cluster.GetLoadProgress`.
-type GetLoadProgressResponse struct {
+// The members that are still loading their data, and answer from disk meanwhile.
+type LoadProgress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The members that respond and are loading.
 	Nodes         []*LoadingNode `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
@@ -795,21 +739,21 @@ type GetLoadProgressResponse struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *GetLoadProgressResponse) Reset() {
-	*x = GetLoadProgressResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[10]
+func (x *LoadProgress) Reset() {
+	*x = LoadProgress{}
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *GetLoadProgressResponse) String() string {
+func (x *LoadProgress) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*GetLoadProgressResponse) ProtoMessage() {}
+func (*LoadProgress) ProtoMessage() {}
 
-func (x *GetLoadProgressResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[10]
+func (x *LoadProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -820,12 +764,12 @@ func (x *GetLoadProgressResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use GetLoadProgressResponse.ProtoReflect.Descriptor instead.
-func (*GetLoadProgressResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{10}
+// Deprecated: Use LoadProgress.ProtoReflect.Descriptor instead.
+func (*LoadProgress) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
-func (x *GetLoadProgressResponse) GetNodes() []*LoadingNode {
+func (x *LoadProgress) GetNodes() []*LoadingNode {
 	if x != nil {
 		return x.Nodes
 	}
@@ -847,7 +791,7 @@ type LoadingNode struct {
 
 func (x *LoadingNode) Reset() {
 	*x = LoadingNode{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[11]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -859,7 +803,7 @@ func (x *LoadingNode) String() string {
 func (*LoadingNode) ProtoMessage() {}
 
 func (x *LoadingNode) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[11]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -872,7 +816,7 @@ func (x *LoadingNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadingNode.ProtoReflect.Descriptor instead.
 func (*LoadingNode) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *LoadingNode) GetId() uint64 {
@@ -922,7 +866,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[12]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -934,7 +878,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[12]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -947,7 +891,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *JoinRequest) GetId() uint64 {
@@ -1023,7 +967,7 @@ type JoinResponse struct {
 
 func (x *JoinResponse) Reset() {
 	*x = JoinResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[13]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1035,7 +979,7 @@ func (x *JoinResponse) String() string {
 func (*JoinResponse) ProtoMessage() {}
 
 func (x *JoinResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[13]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1048,7 +992,7 @@ func (x *JoinResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinResponse.ProtoReflect.Descriptor instead.
 func (*JoinResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *JoinResponse) GetClusterId() string {
@@ -1094,7 +1038,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[14]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1106,7 +1050,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[14]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1119,7 +1063,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Authority) GetFingerprint() string {
@@ -1156,7 +1100,7 @@ type CreateJoinTokenRequest struct {
 
 func (x *CreateJoinTokenRequest) Reset() {
 	*x = CreateJoinTokenRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[15]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1168,7 +1112,7 @@ func (x *CreateJoinTokenRequest) String() string {
 func (*CreateJoinTokenRequest) ProtoMessage() {}
 
 func (x *CreateJoinTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[15]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1181,7 +1125,7 @@ func (x *CreateJoinTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateJoinTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateJoinTokenRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CreateJoinTokenRequest) GetLasting() *durationpb.Duration {
@@ -1213,7 +1157,7 @@ type CreateJoinTokenResponse struct {
 
 func (x *CreateJoinTokenResponse) Reset() {
 	*x = CreateJoinTokenResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[16]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1225,7 +1169,7 @@ func (x *CreateJoinTokenResponse) String() string {
 func (*CreateJoinTokenResponse) ProtoMessage() {}
 
 func (x *CreateJoinTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[16]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1238,7 +1182,7 @@ func (x *CreateJoinTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateJoinTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateJoinTokenResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *CreateJoinTokenResponse) GetToken() string {
@@ -1277,7 +1221,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[17]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1289,7 +1233,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[17]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1302,7 +1246,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *JoinToken) GetId() string {
@@ -1335,7 +1279,7 @@ type ListJoinTokensRequest struct {
 
 func (x *ListJoinTokensRequest) Reset() {
 	*x = ListJoinTokensRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[18]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1347,7 +1291,7 @@ func (x *ListJoinTokensRequest) String() string {
 func (*ListJoinTokensRequest) ProtoMessage() {}
 
 func (x *ListJoinTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[18]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1360,7 +1304,7 @@ func (x *ListJoinTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJoinTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListJoinTokensRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 // The response of `Cluster.ListJoinTokens`.
@@ -1374,7 +1318,7 @@ type ListJoinTokensResponse struct {
 
 func (x *ListJoinTokensResponse) Reset() {
 	*x = ListJoinTokensResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[19]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1386,7 +1330,7 @@ func (x *ListJoinTokensResponse) String() string {
 func (*ListJoinTokensResponse) ProtoMessage() {}
 
 func (x *ListJoinTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[19]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1399,7 +1343,7 @@ func (x *ListJoinTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJoinTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListJoinTokensResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListJoinTokensResponse) GetJoinTokens() []*JoinToken {
@@ -1422,7 +1366,7 @@ type RevokeJoinTokenRequest struct {
 
 func (x *RevokeJoinTokenRequest) Reset() {
 	*x = RevokeJoinTokenRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[20]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1434,7 +1378,7 @@ func (x *RevokeJoinTokenRequest) String() string {
 func (*RevokeJoinTokenRequest) ProtoMessage() {}
 
 func (x *RevokeJoinTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[20]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1447,7 +1391,7 @@ func (x *RevokeJoinTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeJoinTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeJoinTokenRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RevokeJoinTokenRequest) GetId() string {
@@ -1475,7 +1419,7 @@ type RevokeJoinTokenResponse struct {
 
 func (x *RevokeJoinTokenResponse) Reset() {
 	*x = RevokeJoinTokenResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[21]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1487,7 +1431,7 @@ func (x *RevokeJoinTokenResponse) String() string {
 func (*RevokeJoinTokenResponse) ProtoMessage() {}
 
 func (x *RevokeJoinTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[21]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1500,7 +1444,7 @@ func (x *RevokeJoinTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeJoinTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeJoinTokenResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RevokeJoinTokenResponse) GetPosition() *Position {
@@ -1510,18 +1454,21 @@ func (x *RevokeJoinTokenResponse) GetPosition() *Position {
 	return nil
 }
 
-// The request for `Cluster.RotateAuthority`. The cluster generates the new certificate authority.
+// The request for `Cluster.RotateAuthority`.
 type RotateAuthorityRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Write options, such as the reason and idempotency key.
-	Options       *WriteOptions `protobuf:"bytes,1,opt,name=options,proto3" json:"options,omitempty"`
+	Options *WriteOptions `protobuf:"bytes,1,opt,name=options,proto3" json:"options,omitempty"`
+	// The certificate and the unencrypted PKCS#8 private key of the new CA, in PEM; at most 16 KiB. If unset, the cluster
+	// generates them.
+	Authority     *string `protobuf:"bytes,2,opt,name=authority,proto3,oneof" json:"authority,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RotateAuthorityRequest) Reset() {
 	*x = RotateAuthorityRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[22]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1533,7 +1480,7 @@ func (x *RotateAuthorityRequest) String() string {
 func (*RotateAuthorityRequest) ProtoMessage() {}
 
 func (x *RotateAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[22]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1546,7 +1493,7 @@ func (x *RotateAuthorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateAuthorityRequest.ProtoReflect.Descriptor instead.
 func (*RotateAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RotateAuthorityRequest) GetOptions() *WriteOptions {
@@ -1554,6 +1501,13 @@ func (x *RotateAuthorityRequest) GetOptions() *WriteOptions {
 		return x.Options
 	}
 	return nil
+}
+
+func (x *RotateAuthorityRequest) GetAuthority() string {
+	if x != nil && x.Authority != nil {
+		return *x.Authority
+	}
+	return ""
 }
 
 // The response of `Cluster.RotateAuthority`.
@@ -1569,7 +1523,7 @@ type RotateAuthorityResponse struct {
 
 func (x *RotateAuthorityResponse) Reset() {
 	*x = RotateAuthorityResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[23]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1581,7 +1535,7 @@ func (x *RotateAuthorityResponse) String() string {
 func (*RotateAuthorityResponse) ProtoMessage() {}
 
 func (x *RotateAuthorityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[23]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1594,7 +1548,7 @@ func (x *RotateAuthorityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateAuthorityResponse.ProtoReflect.Descriptor instead.
 func (*RotateAuthorityResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RotateAuthorityResponse) GetAuthority() *Authority {
@@ -1611,116 +1565,6 @@ func (x *RotateAuthorityResponse) GetPosition() *Position {
 	return nil
 }
 
-// The request for `Cluster.ImportAuthority`.
-type ImportAuthorityRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The certificate and the unencrypted PKCS#8 private key of the certificate authority, in PEM; at most 16 KiB.
-	Pem string `protobuf:"bytes,1,opt,name=pem,proto3" json:"pem,omitempty"`
-	// Write options, such as the reason and idempotency key.
-	Options       *WriteOptions `protobuf:"bytes,2,opt,name=options,proto3" json:"options,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ImportAuthorityRequest) Reset() {
-	*x = ImportAuthorityRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[24]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ImportAuthorityRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ImportAuthorityRequest) ProtoMessage() {}
-
-func (x *ImportAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[24]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ImportAuthorityRequest.ProtoReflect.Descriptor instead.
-func (*ImportAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{24}
-}
-
-func (x *ImportAuthorityRequest) GetPem() string {
-	if x != nil {
-		return x.Pem
-	}
-	return ""
-}
-
-func (x *ImportAuthorityRequest) GetOptions() *WriteOptions {
-	if x != nil {
-		return x.Options
-	}
-	return nil
-}
-
-// The response of `Cluster.ImportAuthority`.
-type ImportAuthorityResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The imported certificate authority.
-	Authority *Authority `protobuf:"bytes,1,opt,name=authority,proto3" json:"authority,omitempty"`
-	// The log position of the write.
-	Position      *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ImportAuthorityResponse) Reset() {
-	*x = ImportAuthorityResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[25]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ImportAuthorityResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ImportAuthorityResponse) ProtoMessage() {}
-
-func (x *ImportAuthorityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[25]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ImportAuthorityResponse.ProtoReflect.Descriptor instead.
-func (*ImportAuthorityResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{25}
-}
-
-func (x *ImportAuthorityResponse) GetAuthority() *Authority {
-	if x != nil {
-		return x.Authority
-	}
-	return nil
-}
-
-func (x *ImportAuthorityResponse) GetPosition() *Position {
-	if x != nil {
-		return x.Position
-	}
-	return nil
-}
-
 // The request for `Cluster.ListAuthorities`.
 type ListAuthoritiesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1730,7 +1574,7 @@ type ListAuthoritiesRequest struct {
 
 func (x *ListAuthoritiesRequest) Reset() {
 	*x = ListAuthoritiesRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[26]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1742,7 +1586,7 @@ func (x *ListAuthoritiesRequest) String() string {
 func (*ListAuthoritiesRequest) ProtoMessage() {}
 
 func (x *ListAuthoritiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[26]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1755,7 +1599,7 @@ func (x *ListAuthoritiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuthoritiesRequest.ProtoReflect.Descriptor instead.
 func (*ListAuthoritiesRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 // The response of `Cluster.ListAuthorities`.
@@ -1770,7 +1614,7 @@ type ListAuthoritiesResponse struct {
 
 func (x *ListAuthoritiesResponse) Reset() {
 	*x = ListAuthoritiesResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[27]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1782,7 +1626,7 @@ func (x *ListAuthoritiesResponse) String() string {
 func (*ListAuthoritiesResponse) ProtoMessage() {}
 
 func (x *ListAuthoritiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[27]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1795,7 +1639,7 @@ func (x *ListAuthoritiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuthoritiesResponse.ProtoReflect.Descriptor instead.
 func (*ListAuthoritiesResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{27}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListAuthoritiesResponse) GetAuthorities() []*Authority {
@@ -1818,7 +1662,7 @@ type DropAuthorityRequest struct {
 
 func (x *DropAuthorityRequest) Reset() {
 	*x = DropAuthorityRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[28]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1830,7 +1674,7 @@ func (x *DropAuthorityRequest) String() string {
 func (*DropAuthorityRequest) ProtoMessage() {}
 
 func (x *DropAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[28]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1843,7 +1687,7 @@ func (x *DropAuthorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropAuthorityRequest.ProtoReflect.Descriptor instead.
 func (*DropAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{28}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DropAuthorityRequest) GetFingerprint() string {
@@ -1871,7 +1715,7 @@ type DropAuthorityResponse struct {
 
 func (x *DropAuthorityResponse) Reset() {
 	*x = DropAuthorityResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[29]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1883,7 +1727,7 @@ func (x *DropAuthorityResponse) String() string {
 func (*DropAuthorityResponse) ProtoMessage() {}
 
 func (x *DropAuthorityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[29]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1896,7 +1740,7 @@ func (x *DropAuthorityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropAuthorityResponse.ProtoReflect.Descriptor instead.
 func (*DropAuthorityResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{29}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DropAuthorityResponse) GetPosition() *Position {
@@ -1923,7 +1767,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[30]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1935,7 +1779,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[30]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1948,7 +1792,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{30}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *AddNodeRequest) GetId() uint64 {
@@ -1988,7 +1832,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[31]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2000,7 +1844,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[31]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2013,7 +1857,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{31}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 // The request for `Cluster.PromoteNode`.
@@ -2027,7 +1871,7 @@ type PromoteNodeRequest struct {
 
 func (x *PromoteNodeRequest) Reset() {
 	*x = PromoteNodeRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[32]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2039,7 +1883,7 @@ func (x *PromoteNodeRequest) String() string {
 func (*PromoteNodeRequest) ProtoMessage() {}
 
 func (x *PromoteNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[32]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2052,7 +1896,7 @@ func (x *PromoteNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteNodeRequest.ProtoReflect.Descriptor instead.
 func (*PromoteNodeRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{32}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PromoteNodeRequest) GetId() uint64 {
@@ -2071,7 +1915,7 @@ type PromoteNodeResponse struct {
 
 func (x *PromoteNodeResponse) Reset() {
 	*x = PromoteNodeResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[33]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2083,7 +1927,7 @@ func (x *PromoteNodeResponse) String() string {
 func (*PromoteNodeResponse) ProtoMessage() {}
 
 func (x *PromoteNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[33]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2096,7 +1940,7 @@ func (x *PromoteNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteNodeResponse.ProtoReflect.Descriptor instead.
 func (*PromoteNodeResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{33}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 // The request for `Cluster.UpdateNode`. Empty fields keep their values.
@@ -2116,7 +1960,7 @@ type UpdateNodeRequest struct {
 
 func (x *UpdateNodeRequest) Reset() {
 	*x = UpdateNodeRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[34]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2128,7 +1972,7 @@ func (x *UpdateNodeRequest) String() string {
 func (*UpdateNodeRequest) ProtoMessage() {}
 
 func (x *UpdateNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[34]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2141,7 +1985,7 @@ func (x *UpdateNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNodeRequest.ProtoReflect.Descriptor instead.
 func (*UpdateNodeRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{34}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *UpdateNodeRequest) GetId() uint64 {
@@ -2181,7 +2025,7 @@ type UpdateNodeResponse struct {
 
 func (x *UpdateNodeResponse) Reset() {
 	*x = UpdateNodeResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[35]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2193,7 +2037,7 @@ func (x *UpdateNodeResponse) String() string {
 func (*UpdateNodeResponse) ProtoMessage() {}
 
 func (x *UpdateNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[35]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2206,7 +2050,7 @@ func (x *UpdateNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNodeResponse.ProtoReflect.Descriptor instead.
 func (*UpdateNodeResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{35}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{31}
 }
 
 // The request for `Cluster.RemoveNode`.
@@ -2220,7 +2064,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[36]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2232,7 +2076,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[36]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2245,7 +2089,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RemoveNodeRequest) GetId() uint64 {
@@ -2264,7 +2108,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[37]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2276,7 +2120,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[37]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2289,7 +2133,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 // The request for `Cluster.TransferLeader`.
@@ -2303,7 +2147,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[38]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2315,7 +2159,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[38]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2328,7 +2172,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *TransferLeaderRequest) GetTo() uint64 {
@@ -2349,7 +2193,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[39]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2361,7 +2205,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[39]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2374,7 +2218,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *TransferLeaderResponse) GetLeader() uint64 {
@@ -2395,7 +2239,7 @@ type StateHashRequest struct {
 
 func (x *StateHashRequest) Reset() {
 	*x = StateHashRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[40]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2407,7 +2251,7 @@ func (x *StateHashRequest) String() string {
 func (*StateHashRequest) ProtoMessage() {}
 
 func (x *StateHashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[40]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2420,7 +2264,7 @@ func (x *StateHashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateHashRequest.ProtoReflect.Descriptor instead.
 func (*StateHashRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *StateHashRequest) GetRevision() uint64 {
@@ -2443,7 +2287,7 @@ type StateHashResponse struct {
 
 func (x *StateHashResponse) Reset() {
 	*x = StateHashResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[41]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2455,7 +2299,7 @@ func (x *StateHashResponse) String() string {
 func (*StateHashResponse) ProtoMessage() {}
 
 func (x *StateHashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[41]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2468,7 +2312,7 @@ func (x *StateHashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateHashResponse.ProtoReflect.Descriptor instead.
 func (*StateHashResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *StateHashResponse) GetRevision() uint64 {
@@ -2485,208 +2329,6 @@ func (x *StateHashResponse) GetHash() string {
 	return ""
 }
 
-// The request for `Cluster.GetLeaderPreference`.
-type GetLeaderPreferenceRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The required consistency. Defaults to linearizable.
-	Consistency   *Consistency `protobuf:"bytes,1,opt,name=consistency,proto3" json:"consistency,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *GetLeaderPreferenceRequest) Reset() {
-	*x = GetLeaderPreferenceRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[42]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *GetLeaderPreferenceRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*GetLeaderPreferenceRequest) ProtoMessage() {}
-
-func (x *GetLeaderPreferenceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[42]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use GetLeaderPreferenceRequest.ProtoReflect.Descriptor instead.
-func (*GetLeaderPreferenceRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{42}
-}
-
-func (x *GetLeaderPreferenceRequest) GetConsistency() *Consistency {
-	if x != nil {
-		return x.Consistency
-	}
-	return nil
-}
-
-// The response of `Cluster.GetLeaderPreference`.
-type GetLeaderPreferenceResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The preferred regions, most preferred first. Empty means no preference.
-	Regions []string `protobuf:"bytes,1,rep,name=regions,proto3" json:"regions,omitempty"`
-	// The log position at which the data was read.
-	Position      *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *GetLeaderPreferenceResponse) Reset() {
-	*x = GetLeaderPreferenceResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[43]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *GetLeaderPreferenceResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*GetLeaderPreferenceResponse) ProtoMessage() {}
-
-func (x *GetLeaderPreferenceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[43]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use GetLeaderPreferenceResponse.ProtoReflect.Descriptor instead.
-func (*GetLeaderPreferenceResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{43}
-}
-
-func (x *GetLeaderPreferenceResponse) GetRegions() []string {
-	if x != nil {
-		return x.Regions
-	}
-	return nil
-}
-
-func (x *GetLeaderPreferenceResponse) GetPosition() *Position {
-	if x != nil {
-		return x.Position
-	}
-	return nil
-}
-
-// The request for `Cluster.SetLeaderPreference`.
-type SetLeaderPreferenceRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most 16 distinct regions, most preferred first. Empty clears the preference.
-	Regions []string `protobuf:"bytes,1,rep,name=regions,proto3" json:"regions,omitempty"`
-	// Write options, such as the reason and idempotency key.
-	Options       *WriteOptions `protobuf:"bytes,2,opt,name=options,proto3" json:"options,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *SetLeaderPreferenceRequest) Reset() {
-	*x = SetLeaderPreferenceRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[44]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *SetLeaderPreferenceRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*SetLeaderPreferenceRequest) ProtoMessage() {}
-
-func (x *SetLeaderPreferenceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[44]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use SetLeaderPreferenceRequest.ProtoReflect.Descriptor instead.
-func (*SetLeaderPreferenceRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{44}
-}
-
-func (x *SetLeaderPreferenceRequest) GetRegions() []string {
-	if x != nil {
-		return x.Regions
-	}
-	return nil
-}
-
-func (x *SetLeaderPreferenceRequest) GetOptions() *WriteOptions {
-	if x != nil {
-		return x.Options
-	}
-	return nil
-}
-
-// The response of `Cluster.SetLeaderPreference`. Leadership moves a few seconds after the preference is stored.
-type SetLeaderPreferenceResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The log position of the write.
-	Position      *Position `protobuf:"bytes,1,opt,name=position,proto3" json:"position,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *SetLeaderPreferenceResponse) Reset() {
-	*x = SetLeaderPreferenceResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[45]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *SetLeaderPreferenceResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*SetLeaderPreferenceResponse) ProtoMessage() {}
-
-func (x *SetLeaderPreferenceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[45]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use SetLeaderPreferenceResponse.ProtoReflect.Descriptor instead.
-func (*SetLeaderPreferenceResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{45}
-}
-
-func (x *SetLeaderPreferenceResponse) GetPosition() *Position {
-	if x != nil {
-		return x.Position
-	}
-	return nil
-}
-
 // The request for `Cluster.ResetTime`, which resets the log's time only if it is ahead of the clocks.
 type ResetTimeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2700,7 +2342,7 @@ type ResetTimeRequest struct {
 
 func (x *ResetTimeRequest) Reset() {
 	*x = ResetTimeRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[46]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2712,7 +2354,7 @@ func (x *ResetTimeRequest) String() string {
 func (*ResetTimeRequest) ProtoMessage() {}
 
 func (x *ResetTimeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[46]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2725,7 +2367,7 @@ func (x *ResetTimeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetTimeRequest.ProtoReflect.Descriptor instead.
 func (*ResetTimeRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ResetTimeRequest) GetDryRun() bool {
@@ -2763,7 +2405,7 @@ type ResetTimeResponse struct {
 
 func (x *ResetTimeResponse) Reset() {
 	*x = ResetTimeResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[47]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2775,7 +2417,7 @@ func (x *ResetTimeResponse) String() string {
 func (*ResetTimeResponse) ProtoMessage() {}
 
 func (x *ResetTimeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[47]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2788,7 +2430,7 @@ func (x *ResetTimeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetTimeResponse.ProtoReflect.Descriptor instead.
 func (*ResetTimeResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{47}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ResetTimeResponse) GetTime() *timestamppb.Timestamp {
@@ -2852,7 +2494,7 @@ type TimeFinding struct {
 
 func (x *TimeFinding) Reset() {
 	*x = TimeFinding{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[48]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2864,7 +2506,7 @@ func (x *TimeFinding) String() string {
 func (*TimeFinding) ProtoMessage() {}
 
 func (x *TimeFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[48]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2877,7 +2519,7 @@ func (x *TimeFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeFinding.ProtoReflect.Descriptor instead.
 func (*TimeFinding) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{48}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *TimeFinding) GetKind() string {
@@ -2939,7 +2581,7 @@ type LeaseConfig struct {
 
 func (x *LeaseConfig) Reset() {
 	*x = LeaseConfig{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[49]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2951,7 +2593,7 @@ func (x *LeaseConfig) String() string {
 func (*LeaseConfig) ProtoMessage() {}
 
 func (x *LeaseConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[49]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2964,7 +2606,7 @@ func (x *LeaseConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseConfig.ProtoReflect.Descriptor instead.
 func (*LeaseConfig) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{49}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *LeaseConfig) GetLength() *durationpb.Duration {
@@ -3029,7 +2671,7 @@ type LeaseRoster struct {
 
 func (x *LeaseRoster) Reset() {
 	*x = LeaseRoster{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[50]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3041,7 +2683,7 @@ func (x *LeaseRoster) String() string {
 func (*LeaseRoster) ProtoMessage() {}
 
 func (x *LeaseRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[50]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3054,7 +2696,7 @@ func (x *LeaseRoster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseRoster.ProtoReflect.Descriptor instead.
 func (*LeaseRoster) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{50}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *LeaseRoster) GetAll() bool {
@@ -3075,14 +2717,16 @@ func (x *LeaseRoster) GetNodes() []uint64 {
 type GetLeaseConfigRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The required consistency. Defaults to linearizable.
-	Consistency   *Consistency `protobuf:"bytes,1,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	Consistency *Consistency `protobuf:"bytes,1,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	// The fields to return: `config`, `leader_regions` or, by default, both.
+	ReadMask      *fieldmaskpb.FieldMask `protobuf:"bytes,2,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetLeaseConfigRequest) Reset() {
 	*x = GetLeaseConfigRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[51]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3094,7 +2738,7 @@ func (x *GetLeaseConfigRequest) String() string {
 func (*GetLeaseConfigRequest) ProtoMessage() {}
 
 func (x *GetLeaseConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[51]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3107,12 +2751,19 @@ func (x *GetLeaseConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLeaseConfigRequest.ProtoReflect.Descriptor instead.
 func (*GetLeaseConfigRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{51}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *GetLeaseConfigRequest) GetConsistency() *Consistency {
 	if x != nil {
 		return x.Consistency
+	}
+	return nil
+}
+
+func (x *GetLeaseConfigRequest) GetReadMask() *fieldmaskpb.FieldMask {
+	if x != nil {
+		return x.ReadMask
 	}
 	return nil
 }
@@ -3123,14 +2774,16 @@ type GetLeaseConfigResponse struct {
 	// The read lease configuration.
 	Config *LeaseConfig `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"`
 	// The log position at which the data was read.
-	Position      *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	Position *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	// The preferred regions for the leader, most preferred first. Empty means no preference.
+	LeaderRegions []string `protobuf:"bytes,3,rep,name=leader_regions,json=leaderRegions,proto3" json:"leader_regions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetLeaseConfigResponse) Reset() {
 	*x = GetLeaseConfigResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[52]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3142,7 +2795,7 @@ func (x *GetLeaseConfigResponse) String() string {
 func (*GetLeaseConfigResponse) ProtoMessage() {}
 
 func (x *GetLeaseConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[52]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3155,7 +2808,7 @@ func (x *GetLeaseConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLeaseConfigResponse.ProtoReflect.Descriptor instead.
 func (*GetLeaseConfigResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{52}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GetLeaseConfigResponse) GetConfig() *LeaseConfig {
@@ -3172,7 +2825,14 @@ func (x *GetLeaseConfigResponse) GetPosition() *Position {
 	return nil
 }
 
-// The request for `Cluster.SetLeaseConfig`. Unset fields keep their values.
+func (x *GetLeaseConfigResponse) GetLeaderRegions() []string {
+	if x != nil {
+		return x.LeaderRegions
+	}
+	return nil
+}
+
+// The request for `Cluster.SetLeaseConfig`.
 type SetLeaseConfigRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The duration of a lease: at least twice the renewal interval, and at most one minute.
@@ -3187,14 +2847,19 @@ type SetLeaseConfigRequest struct {
 	// The nodes that may hold leases. Each must have joined and must not have been removed.
 	Roster *LeaseRoster `protobuf:"bytes,5,opt,name=roster,proto3" json:"roster,omitempty"`
 	// Write options, such as the reason and idempotency key.
-	Options       *WriteOptions `protobuf:"bytes,6,opt,name=options,proto3" json:"options,omitempty"`
+	Options *WriteOptions `protobuf:"bytes,6,opt,name=options,proto3" json:"options,omitempty"`
+	// At most 16 distinct regions. A few seconds later, leadership moves to the first that has a healthy voter. No other
+	// setting can change in the same call.
+	LeaderRegions []string `protobuf:"bytes,7,rep,name=leader_regions,json=leaderRegions,proto3" json:"leader_regions,omitempty"`
+	// The fields to change; by default those that are set. Only `leader_regions` may be named and empty, which clears it.
+	UpdateMask    *fieldmaskpb.FieldMask `protobuf:"bytes,8,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetLeaseConfigRequest) Reset() {
 	*x = SetLeaseConfigRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[53]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3206,7 +2871,7 @@ func (x *SetLeaseConfigRequest) String() string {
 func (*SetLeaseConfigRequest) ProtoMessage() {}
 
 func (x *SetLeaseConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[53]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3219,7 +2884,7 @@ func (x *SetLeaseConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLeaseConfigRequest.ProtoReflect.Descriptor instead.
 func (*SetLeaseConfigRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{53}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SetLeaseConfigRequest) GetLength() *durationpb.Duration {
@@ -3264,10 +2929,24 @@ func (x *SetLeaseConfigRequest) GetOptions() *WriteOptions {
 	return nil
 }
 
+func (x *SetLeaseConfigRequest) GetLeaderRegions() []string {
+	if x != nil {
+		return x.LeaderRegions
+	}
+	return nil
+}
+
+func (x *SetLeaseConfigRequest) GetUpdateMask() *fieldmaskpb.FieldMask {
+	if x != nil {
+		return x.UpdateMask
+	}
+	return nil
+}
+
 // The response of `Cluster.SetLeaseConfig`.
 type SetLeaseConfigResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The read lease configuration after the change.
+	// The read lease configuration after the change. Unset if `leader_regions` was changed.
 	Config *LeaseConfig `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"`
 	// The log position of the write.
 	Position      *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
@@ -3277,7 +2956,7 @@ type SetLeaseConfigResponse struct {
 
 func (x *SetLeaseConfigResponse) Reset() {
 	*x = SetLeaseConfigResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[54]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3289,7 +2968,7 @@ func (x *SetLeaseConfigResponse) String() string {
 func (*SetLeaseConfigResponse) ProtoMessage() {}
 
 func (x *SetLeaseConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[54]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3302,7 +2981,7 @@ func (x *SetLeaseConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLeaseConfigResponse.ProtoReflect.Descriptor instead.
 func (*SetLeaseConfigResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{54}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *SetLeaseConfigResponse) GetConfig() *LeaseConfig {
@@ -3323,14 +3002,14 @@ var File_portcullis_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x1bportcullis/v1/cluster.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"#\n" +
+	"\x1bportcullis/v1/cluster.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"#\n" +
 	"\vInitRequest\x12\x14\n" +
 	"\x05admin\x18\x01 \x01(\tR\x05admin\"F\n" +
 	"\fInitResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
 	"\aapi_key\x18\x02 \x01(\tR\x06apiKey\"\x0f\n" +
-	"\rStatusRequest\"\xce\x01\n" +
+	"\rStatusRequest\"\xc9\x02\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x16\n" +
@@ -3339,7 +3018,9 @@ const file_portcullis_v1_cluster_proto_rawDesc = "" +
 	"\x05nodes\x18\x04 \x03(\v2\x13.portcullis.v1.NodeR\x05nodes\x12\x1f\n" +
 	"\vanswered_by\x18\x05 \x01(\x04R\n" +
 	"answeredBy\x12%\n" +
-	"\x0eactive_version\x18\x06 \x01(\rR\ractiveVersion\"\xc1\x03\n" +
+	"\x0eactive_version\x18\x06 \x01(\rR\ractiveVersion\x12B\n" +
+	"\vreplication\x18\a \x01(\v2 .portcullis.v1.ReplicationStatusR\vreplication\x125\n" +
+	"\aloading\x18\b \x01(\v2\x1b.portcullis.v1.LoadProgressR\aloading\"\xc1\x03\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12+\n" +
@@ -3361,9 +3042,8 @@ const file_portcullis_v1_cluster_proto_rawDesc = "" +
 	"\fseconds_left\x18\x02 \x01(\x01R\vsecondsLeft\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x14\n" +
 	"\x05epoch\x18\x04 \x01(\x04R\x05epoch\x12\x18\n" +
-	"\apending\x18\x05 \x01(\x04R\apending\"\x1d\n" +
-	"\x1bGetReplicationStatusRequest\"\xa5\x01\n" +
-	"\x1cGetReplicationStatusResponse\x12\x16\n" +
+	"\apending\x18\x05 \x01(\x04R\apending\"\x9a\x01\n" +
+	"\x11ReplicationStatus\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\x04R\x06leader\x12\x19\n" +
 	"\blast_log\x18\x02 \x01(\x04R\alastLog\x12\x1c\n" +
 	"\tcommitted\x18\x03 \x01(\x04R\tcommitted\x124\n" +
@@ -3374,9 +3054,8 @@ const file_portcullis_v1_cluster_proto_rawDesc = "" +
 	"round_trip\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\troundTrip\x12\"\n" +
 	"\facknowledged\x18\x03 \x01(\x04R\facknowledged\x12%\n" +
 	"\x0ebehind_entries\x18\x04 \x01(\x04R\rbehindEntries\x12!\n" +
-	"\fbehind_bytes\x18\x05 \x01(\x04R\vbehindBytes\"\x18\n" +
-	"\x16GetLoadProgressRequest\"K\n" +
-	"\x17GetLoadProgressResponse\x120\n" +
+	"\fbehind_bytes\x18\x05 \x01(\x04R\vbehindBytes\"@\n" +
+	"\fLoadProgress\x120\n" +
 	"\x05nodes\x18\x01 \x03(\v2\x1a.portcullis.v1.LoadingNodeR\x05nodes\"]\n" +
 	"\vLoadingNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
@@ -3422,16 +3101,13 @@ const file_portcullis_v1_cluster_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x125\n" +
 	"\aoptions\x18\x02 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"N\n" +
 	"\x17RevokeJoinTokenResponse\x123\n" +
-	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"O\n" +
+	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\x86\x01\n" +
 	"\x16RotateAuthorityRequest\x125\n" +
-	"\aoptions\x18\x01 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"\x86\x01\n" +
+	"\aoptions\x18\x01 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\x12'\n" +
+	"\tauthority\x18\x02 \x01(\tB\x04\xb8\xf0\"\x0eH\x00R\tauthority\x88\x01\x01B\f\n" +
+	"\n" +
+	"_authority\"\x86\x01\n" +
 	"\x17RotateAuthorityResponse\x126\n" +
-	"\tauthority\x18\x01 \x01(\v2\x18.portcullis.v1.AuthorityR\tauthority\x123\n" +
-	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"a\n" +
-	"\x16ImportAuthorityRequest\x12\x10\n" +
-	"\x03pem\x18\x01 \x01(\tR\x03pem\x125\n" +
-	"\aoptions\x18\x02 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"\x86\x01\n" +
-	"\x17ImportAuthorityResponse\x126\n" +
 	"\tauthority\x18\x01 \x01(\v2\x18.portcullis.v1.AuthorityR\tauthority\x123\n" +
 	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\x18\n" +
 	"\x16ListAuthoritiesRequest\"U\n" +
@@ -3468,17 +3144,7 @@ const file_portcullis_v1_cluster_proto_rawDesc = "" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\"C\n" +
 	"\x11StateHashResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x12\n" +
-	"\x04hash\x18\x02 \x01(\tR\x04hash\"Z\n" +
-	"\x1aGetLeaderPreferenceRequest\x12<\n" +
-	"\vconsistency\x18\x01 \x01(\v2\x1a.portcullis.v1.ConsistencyR\vconsistency\"l\n" +
-	"\x1bGetLeaderPreferenceResponse\x12\x18\n" +
-	"\aregions\x18\x01 \x03(\tR\aregions\x123\n" +
-	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"m\n" +
-	"\x1aSetLeaderPreferenceRequest\x12\x18\n" +
-	"\aregions\x18\x01 \x03(\tR\aregions\x125\n" +
-	"\aoptions\x18\x02 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"R\n" +
-	"\x1bSetLeaderPreferenceResponse\x123\n" +
-	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"b\n" +
+	"\x04hash\x18\x02 \x01(\tR\x04hash\"b\n" +
 	"\x10ResetTimeRequest\x12\x17\n" +
 	"\adry_run\x18\x01 \x01(\bR\x06dryRun\x125\n" +
 	"\aoptions\x18\x02 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"\xce\x02\n" +
@@ -3506,19 +3172,24 @@ const file_portcullis_v1_cluster_proto_rawDesc = "" +
 	"\asettled\x18\a \x01(\bR\asettled\"5\n" +
 	"\vLeaseRoster\x12\x10\n" +
 	"\x03all\x18\x01 \x01(\bR\x03all\x12\x14\n" +
-	"\x05nodes\x18\x02 \x03(\x04R\x05nodes\"U\n" +
+	"\x05nodes\x18\x02 \x03(\x04R\x05nodes\"\x94\x01\n" +
 	"\x15GetLeaseConfigRequest\x12<\n" +
-	"\vconsistency\x18\x01 \x01(\v2\x1a.portcullis.v1.ConsistencyR\vconsistency\"\x81\x01\n" +
+	"\vconsistency\x18\x01 \x01(\v2\x1a.portcullis.v1.ConsistencyR\vconsistency\x12=\n" +
+	"\tread_mask\x18\x02 \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xb8\xf0\"\x0eR\breadMask\"\xa8\x01\n" +
 	"\x16GetLeaseConfigResponse\x122\n" +
 	"\x06config\x18\x01 \x01(\v2\x1a.portcullis.v1.LeaseConfigR\x06config\x123\n" +
-	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\xc7\x02\n" +
+	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\x12%\n" +
+	"\x0eleader_regions\x18\x03 \x03(\tR\rleaderRegions\"\xb7\x03\n" +
 	"\x15SetLeaseConfigRequest\x121\n" +
 	"\x06length\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06length\x123\n" +
 	"\arenewal\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\arenewal\x12+\n" +
 	"\x03lag\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03lag\x12 \n" +
 	"\tdrift_ppm\x18\x04 \x01(\rH\x00R\bdriftPpm\x88\x01\x01\x122\n" +
 	"\x06roster\x18\x05 \x01(\v2\x1a.portcullis.v1.LeaseRosterR\x06roster\x125\n" +
-	"\aoptions\x18\x06 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptionsB\f\n" +
+	"\aoptions\x18\x06 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\x12+\n" +
+	"\x0eleader_regions\x18\a \x03(\tB\x04\xb8\xf0\"\x0eR\rleaderRegions\x12A\n" +
+	"\vupdate_mask\x18\b \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xb8\xf0\"\x0eR\n" +
+	"updateMaskB\f\n" +
 	"\n" +
 	"_drift_ppm\"\x81\x01\n" +
 	"\x16SetLeaseConfigResponse\x122\n" +
@@ -3529,12 +3200,10 @@ const file_portcullis_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"\x06LEADER\x10\x01\x12\f\n" +
 	"\bFOLLOWER\x10\x02\x12\v\n" +
-	"\aLEARNER\x10\x032\xb3\x11\n" +
+	"\aLEARNER\x10\x032\x84\r\n" +
 	"\aCluster\x12E\n" +
 	"\x04Init\x12\x1a.portcullis.v1.InitRequest\x1a\x1b.portcullis.v1.InitResponse\"\x04\xb8\xf0\"\x04\x12K\n" +
-	"\x06Status\x12\x1c.portcullis.v1.StatusRequest\x1a\x1d.portcullis.v1.StatusResponse\"\x04\xb8\xf0\"\x01\x12u\n" +
-	"\x14GetReplicationStatus\x12*.portcullis.v1.GetReplicationStatusRequest\x1a+.portcullis.v1.GetReplicationStatusResponse\"\x04\xb8\xf0\"\x01\x12f\n" +
-	"\x0fGetLoadProgress\x12%.portcullis.v1.GetLoadProgressRequest\x1a&.portcullis.v1.GetLoadProgressResponse\"\x04\xb8\xf0\"\x01\x12E\n" +
+	"\x06Status\x12\x1c.portcullis.v1.StatusRequest\x1a\x1d.portcullis.v1.StatusResponse\"\x04\xb8\xf0\"\x01\x12E\n" +
 	"\x04Join\x12\x1a.portcullis.v1.JoinRequest\x1a\x1b.portcullis.v1.JoinResponse\"\x04\xb8\xf0\"\x02\x12N\n" +
 	"\aAddNode\x12\x1d.portcullis.v1.AddNodeRequest\x1a\x1e.portcullis.v1.AddNodeResponse\"\x04\xb8\xf0\"\x02\x12Z\n" +
 	"\vPromoteNode\x12!.portcullis.v1.PromoteNodeRequest\x1a\".portcullis.v1.PromoteNodeResponse\"\x04\xb8\xf0\"\x02\x12W\n" +
@@ -3545,15 +3214,12 @@ const file_portcullis_v1_cluster_proto_rawDesc = "" +
 	"\x0eTransferLeader\x12$.portcullis.v1.TransferLeaderRequest\x1a%.portcullis.v1.TransferLeaderResponse\"\x04\xb8\xf0\"\x04\x12T\n" +
 	"\tStateHash\x12\x1f.portcullis.v1.StateHashRequest\x1a .portcullis.v1.StateHashResponse\"\x04\xb8\xf0\"\x01\x12c\n" +
 	"\x0eGetLeaseConfig\x12$.portcullis.v1.GetLeaseConfigRequest\x1a%.portcullis.v1.GetLeaseConfigResponse\"\x04\xb8\xf0\"\x01\x12c\n" +
-	"\x0eSetLeaseConfig\x12$.portcullis.v1.SetLeaseConfigRequest\x1a%.portcullis.v1.SetLeaseConfigResponse\"\x04\xb8\xf0\"\x02\x12r\n" +
-	"\x13GetLeaderPreference\x12).portcullis.v1.GetLeaderPreferenceRequest\x1a*.portcullis.v1.GetLeaderPreferenceResponse\"\x04\xb8\xf0\"\x01\x12r\n" +
-	"\x13SetLeaderPreference\x12).portcullis.v1.SetLeaderPreferenceRequest\x1a*.portcullis.v1.SetLeaderPreferenceResponse\"\x04\xb8\xf0\"\x02\x12T\n" +
+	"\x0eSetLeaseConfig\x12$.portcullis.v1.SetLeaseConfigRequest\x1a%.portcullis.v1.SetLeaseConfigResponse\"\x04\xb8\xf0\"\x02\x12T\n" +
 	"\tResetTime\x12\x1f.portcullis.v1.ResetTimeRequest\x1a .portcullis.v1.ResetTimeResponse\"\x04\xb8\xf0\"\x02\x12f\n" +
 	"\x0fCreateJoinToken\x12%.portcullis.v1.CreateJoinTokenRequest\x1a&.portcullis.v1.CreateJoinTokenResponse\"\x04\xb8\xf0\"\x04\x12c\n" +
 	"\x0eListJoinTokens\x12$.portcullis.v1.ListJoinTokensRequest\x1a%.portcullis.v1.ListJoinTokensResponse\"\x04\xb8\xf0\"\x01\x12f\n" +
 	"\x0fRevokeJoinToken\x12%.portcullis.v1.RevokeJoinTokenRequest\x1a&.portcullis.v1.RevokeJoinTokenResponse\"\x04\xb8\xf0\"\x03\x12f\n" +
 	"\x0fRotateAuthority\x12%.portcullis.v1.RotateAuthorityRequest\x1a&.portcullis.v1.RotateAuthorityResponse\"\x04\xb8\xf0\"\x04\x12f\n" +
-	"\x0fImportAuthority\x12%.portcullis.v1.ImportAuthorityRequest\x1a&.portcullis.v1.ImportAuthorityResponse\"\x04\xb8\xf0\"\x04\x12f\n" +
 	"\x0fListAuthorities\x12%.portcullis.v1.ListAuthoritiesRequest\x1a&.portcullis.v1.ListAuthoritiesResponse\"\x04\xb8\xf0\"\x01\x12`\n" +
 	"\rDropAuthority\x12#.portcullis.v1.DropAuthorityRequest\x1a$.portcullis.v1.DropAuthorityResponse\"\x04\xb8\xf0\"\x03B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
@@ -3570,172 +3236,152 @@ func file_portcullis_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_portcullis_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_portcullis_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
+var file_portcullis_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_portcullis_v1_cluster_proto_goTypes = []any{
-	(NodeRole)(0),                        // 0: portcullis.v1.NodeRole
-	(*InitRequest)(nil),                  // 1: portcullis.v1.InitRequest
-	(*InitResponse)(nil),                 // 2: portcullis.v1.InitResponse
-	(*StatusRequest)(nil),                // 3: portcullis.v1.StatusRequest
-	(*StatusResponse)(nil),               // 4: portcullis.v1.StatusResponse
-	(*Node)(nil),                         // 5: portcullis.v1.Node
-	(*Lease)(nil),                        // 6: portcullis.v1.Lease
-	(*GetReplicationStatusRequest)(nil),  // 7: portcullis.v1.GetReplicationStatusRequest
-	(*GetReplicationStatusResponse)(nil), // 8: portcullis.v1.GetReplicationStatusResponse
-	(*PeerReplication)(nil),              // 9: portcullis.v1.PeerReplication
-	(*GetLoadProgressRequest)(nil),       // 10: portcullis.v1.GetLoadProgressRequest
-	(*GetLoadProgressResponse)(nil),      // 11: portcullis.v1.GetLoadProgressResponse
-	(*LoadingNode)(nil),                  // 12: portcullis.v1.LoadingNode
-	(*JoinRequest)(nil),                  // 13: portcullis.v1.JoinRequest
-	(*JoinResponse)(nil),                 // 14: portcullis.v1.JoinResponse
-	(*Authority)(nil),                    // 15: portcullis.v1.Authority
-	(*CreateJoinTokenRequest)(nil),       // 16: portcullis.v1.CreateJoinTokenRequest
-	(*CreateJoinTokenResponse)(nil),      // 17: portcullis.v1.CreateJoinTokenResponse
-	(*JoinToken)(nil),                    // 18: portcullis.v1.JoinToken
-	(*ListJoinTokensRequest)(nil),        // 19: portcullis.v1.ListJoinTokensRequest
-	(*ListJoinTokensResponse)(nil),       // 20: portcullis.v1.ListJoinTokensResponse
-	(*RevokeJoinTokenRequest)(nil),       // 21: portcullis.v1.RevokeJoinTokenRequest
-	(*RevokeJoinTokenResponse)(nil),      // 22: portcullis.v1.RevokeJoinTokenResponse
-	(*RotateAuthorityRequest)(nil),       // 23: portcullis.v1.RotateAuthorityRequest
-	(*RotateAuthorityResponse)(nil),      // 24: portcullis.v1.RotateAuthorityResponse
-	(*ImportAuthorityRequest)(nil),       // 25: portcullis.v1.ImportAuthorityRequest
-	(*ImportAuthorityResponse)(nil),      // 26: portcullis.v1.ImportAuthorityResponse
-	(*ListAuthoritiesRequest)(nil),       // 27: portcullis.v1.ListAuthoritiesRequest
-	(*ListAuthoritiesResponse)(nil),      // 28: portcullis.v1.ListAuthoritiesResponse
-	(*DropAuthorityRequest)(nil),         // 29: portcullis.v1.DropAuthorityRequest
-	(*DropAuthorityResponse)(nil),        // 30: portcullis.v1.DropAuthorityResponse
-	(*AddNodeRequest)(nil),               // 31: portcullis.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),              // 32: portcullis.v1.AddNodeResponse
-	(*PromoteNodeRequest)(nil),           // 33: portcullis.v1.PromoteNodeRequest
-	(*PromoteNodeResponse)(nil),          // 34: portcullis.v1.PromoteNodeResponse
-	(*UpdateNodeRequest)(nil),            // 35: portcullis.v1.UpdateNodeRequest
-	(*UpdateNodeResponse)(nil),           // 36: portcullis.v1.UpdateNodeResponse
-	(*RemoveNodeRequest)(nil),            // 37: portcullis.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),           // 38: portcullis.v1.RemoveNodeResponse
-	(*TransferLeaderRequest)(nil),        // 39: portcullis.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil),       // 40: portcullis.v1.TransferLeaderResponse
-	(*StateHashRequest)(nil),             // 41: portcullis.v1.StateHashRequest
-	(*StateHashResponse)(nil),            // 42: portcullis.v1.StateHashResponse
-	(*GetLeaderPreferenceRequest)(nil),   // 43: portcullis.v1.GetLeaderPreferenceRequest
-	(*GetLeaderPreferenceResponse)(nil),  // 44: portcullis.v1.GetLeaderPreferenceResponse
-	(*SetLeaderPreferenceRequest)(nil),   // 45: portcullis.v1.SetLeaderPreferenceRequest
-	(*SetLeaderPreferenceResponse)(nil),  // 46: portcullis.v1.SetLeaderPreferenceResponse
-	(*ResetTimeRequest)(nil),             // 47: portcullis.v1.ResetTimeRequest
-	(*ResetTimeResponse)(nil),            // 48: portcullis.v1.ResetTimeResponse
-	(*TimeFinding)(nil),                  // 49: portcullis.v1.TimeFinding
-	(*LeaseConfig)(nil),                  // 50: portcullis.v1.LeaseConfig
-	(*LeaseRoster)(nil),                  // 51: portcullis.v1.LeaseRoster
-	(*GetLeaseConfigRequest)(nil),        // 52: portcullis.v1.GetLeaseConfigRequest
-	(*GetLeaseConfigResponse)(nil),       // 53: portcullis.v1.GetLeaseConfigResponse
-	(*SetLeaseConfigRequest)(nil),        // 54: portcullis.v1.SetLeaseConfigRequest
-	(*SetLeaseConfigResponse)(nil),       // 55: portcullis.v1.SetLeaseConfigResponse
-	(*timestamppb.Timestamp)(nil),        // 56: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),          // 57: google.protobuf.Duration
-	(*WriteOptions)(nil),                 // 58: portcullis.v1.WriteOptions
-	(*Position)(nil),                     // 59: portcullis.v1.Position
-	(*Consistency)(nil),                  // 60: portcullis.v1.Consistency
+	(NodeRole)(0),                   // 0: portcullis.v1.NodeRole
+	(*InitRequest)(nil),             // 1: portcullis.v1.InitRequest
+	(*InitResponse)(nil),            // 2: portcullis.v1.InitResponse
+	(*StatusRequest)(nil),           // 3: portcullis.v1.StatusRequest
+	(*StatusResponse)(nil),          // 4: portcullis.v1.StatusResponse
+	(*Node)(nil),                    // 5: portcullis.v1.Node
+	(*Lease)(nil),                   // 6: portcullis.v1.Lease
+	(*ReplicationStatus)(nil),       // 7: portcullis.v1.ReplicationStatus
+	(*PeerReplication)(nil),         // 8: portcullis.v1.PeerReplication
+	(*LoadProgress)(nil),            // 9: portcullis.v1.LoadProgress
+	(*LoadingNode)(nil),             // 10: portcullis.v1.LoadingNode
+	(*JoinRequest)(nil),             // 11: portcullis.v1.JoinRequest
+	(*JoinResponse)(nil),            // 12: portcullis.v1.JoinResponse
+	(*Authority)(nil),               // 13: portcullis.v1.Authority
+	(*CreateJoinTokenRequest)(nil),  // 14: portcullis.v1.CreateJoinTokenRequest
+	(*CreateJoinTokenResponse)(nil), // 15: portcullis.v1.CreateJoinTokenResponse
+	(*JoinToken)(nil),               // 16: portcullis.v1.JoinToken
+	(*ListJoinTokensRequest)(nil),   // 17: portcullis.v1.ListJoinTokensRequest
+	(*ListJoinTokensResponse)(nil),  // 18: portcullis.v1.ListJoinTokensResponse
+	(*RevokeJoinTokenRequest)(nil),  // 19: portcullis.v1.RevokeJoinTokenRequest
+	(*RevokeJoinTokenResponse)(nil), // 20: portcullis.v1.RevokeJoinTokenResponse
+	(*RotateAuthorityRequest)(nil),  // 21: portcullis.v1.RotateAuthorityRequest
+	(*RotateAuthorityResponse)(nil), // 22: portcullis.v1.RotateAuthorityResponse
+	(*ListAuthoritiesRequest)(nil),  // 23: portcullis.v1.ListAuthoritiesRequest
+	(*ListAuthoritiesResponse)(nil), // 24: portcullis.v1.ListAuthoritiesResponse
+	(*DropAuthorityRequest)(nil),    // 25: portcullis.v1.DropAuthorityRequest
+	(*DropAuthorityResponse)(nil),   // 26: portcullis.v1.DropAuthorityResponse
+	(*AddNodeRequest)(nil),          // 27: portcullis.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),         // 28: portcullis.v1.AddNodeResponse
+	(*PromoteNodeRequest)(nil),      // 29: portcullis.v1.PromoteNodeRequest
+	(*PromoteNodeResponse)(nil),     // 30: portcullis.v1.PromoteNodeResponse
+	(*UpdateNodeRequest)(nil),       // 31: portcullis.v1.UpdateNodeRequest
+	(*UpdateNodeResponse)(nil),      // 32: portcullis.v1.UpdateNodeResponse
+	(*RemoveNodeRequest)(nil),       // 33: portcullis.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),      // 34: portcullis.v1.RemoveNodeResponse
+	(*TransferLeaderRequest)(nil),   // 35: portcullis.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil),  // 36: portcullis.v1.TransferLeaderResponse
+	(*StateHashRequest)(nil),        // 37: portcullis.v1.StateHashRequest
+	(*StateHashResponse)(nil),       // 38: portcullis.v1.StateHashResponse
+	(*ResetTimeRequest)(nil),        // 39: portcullis.v1.ResetTimeRequest
+	(*ResetTimeResponse)(nil),       // 40: portcullis.v1.ResetTimeResponse
+	(*TimeFinding)(nil),             // 41: portcullis.v1.TimeFinding
+	(*LeaseConfig)(nil),             // 42: portcullis.v1.LeaseConfig
+	(*LeaseRoster)(nil),             // 43: portcullis.v1.LeaseRoster
+	(*GetLeaseConfigRequest)(nil),   // 44: portcullis.v1.GetLeaseConfigRequest
+	(*GetLeaseConfigResponse)(nil),  // 45: portcullis.v1.GetLeaseConfigResponse
+	(*SetLeaseConfigRequest)(nil),   // 46: portcullis.v1.SetLeaseConfigRequest
+	(*SetLeaseConfigResponse)(nil),  // 47: portcullis.v1.SetLeaseConfigResponse
+	(*timestamppb.Timestamp)(nil),   // 48: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),     // 49: google.protobuf.Duration
+	(*WriteOptions)(nil),            // 50: portcullis.v1.WriteOptions
+	(*Position)(nil),                // 51: portcullis.v1.Position
+	(*Consistency)(nil),             // 52: portcullis.v1.Consistency
+	(*fieldmaskpb.FieldMask)(nil),   // 53: google.protobuf.FieldMask
 }
 var file_portcullis_v1_cluster_proto_depIdxs = []int32{
 	5,  // 0: portcullis.v1.StatusResponse.nodes:type_name -> portcullis.v1.Node
-	0,  // 1: portcullis.v1.Node.role:type_name -> portcullis.v1.NodeRole
-	6,  // 2: portcullis.v1.Node.lease:type_name -> portcullis.v1.Lease
-	56, // 3: portcullis.v1.Node.certificate_ends:type_name -> google.protobuf.Timestamp
-	9,  // 4: portcullis.v1.GetReplicationStatusResponse.peers:type_name -> portcullis.v1.PeerReplication
-	57, // 5: portcullis.v1.PeerReplication.round_trip:type_name -> google.protobuf.Duration
-	12, // 6: portcullis.v1.GetLoadProgressResponse.nodes:type_name -> portcullis.v1.LoadingNode
-	15, // 7: portcullis.v1.JoinResponse.authorities:type_name -> portcullis.v1.Authority
-	57, // 8: portcullis.v1.CreateJoinTokenRequest.lasting:type_name -> google.protobuf.Duration
-	58, // 9: portcullis.v1.CreateJoinTokenRequest.options:type_name -> portcullis.v1.WriteOptions
-	18, // 10: portcullis.v1.CreateJoinTokenResponse.join_token:type_name -> portcullis.v1.JoinToken
-	59, // 11: portcullis.v1.CreateJoinTokenResponse.position:type_name -> portcullis.v1.Position
-	56, // 12: portcullis.v1.JoinToken.expires:type_name -> google.protobuf.Timestamp
-	18, // 13: portcullis.v1.ListJoinTokensResponse.join_tokens:type_name -> portcullis.v1.JoinToken
-	58, // 14: portcullis.v1.RevokeJoinTokenRequest.options:type_name -> portcullis.v1.WriteOptions
-	59, // 15: portcullis.v1.RevokeJoinTokenResponse.position:type_name -> portcullis.v1.Position
-	58, // 16: portcullis.v1.RotateAuthorityRequest.options:type_name -> portcullis.v1.WriteOptions
-	15, // 17: portcullis.v1.RotateAuthorityResponse.authority:type_name -> portcullis.v1.Authority
-	59, // 18: portcullis.v1.RotateAuthorityResponse.position:type_name -> portcullis.v1.Position
-	58, // 19: portcullis.v1.ImportAuthorityRequest.options:type_name -> portcullis.v1.WriteOptions
-	15, // 20: portcullis.v1.ImportAuthorityResponse.authority:type_name -> portcullis.v1.Authority
-	59, // 21: portcullis.v1.ImportAuthorityResponse.position:type_name -> portcullis.v1.Position
-	15, // 22: portcullis.v1.ListAuthoritiesResponse.authorities:type_name -> portcullis.v1.Authority
-	58, // 23: portcullis.v1.DropAuthorityRequest.options:type_name -> portcullis.v1.WriteOptions
-	59, // 24: portcullis.v1.DropAuthorityResponse.position:type_name -> portcullis.v1.Position
-	60, // 25: portcullis.v1.GetLeaderPreferenceRequest.consistency:type_name -> portcullis.v1.Consistency
-	59, // 26: portcullis.v1.GetLeaderPreferenceResponse.position:type_name -> portcullis.v1.Position
-	58, // 27: portcullis.v1.SetLeaderPreferenceRequest.options:type_name -> portcullis.v1.WriteOptions
-	59, // 28: portcullis.v1.SetLeaderPreferenceResponse.position:type_name -> portcullis.v1.Position
-	58, // 29: portcullis.v1.ResetTimeRequest.options:type_name -> portcullis.v1.WriteOptions
-	56, // 30: portcullis.v1.ResetTimeResponse.time:type_name -> google.protobuf.Timestamp
-	56, // 31: portcullis.v1.ResetTimeResponse.log_time:type_name -> google.protobuf.Timestamp
-	59, // 32: portcullis.v1.ResetTimeResponse.last_correct:type_name -> portcullis.v1.Position
-	49, // 33: portcullis.v1.ResetTimeResponse.findings:type_name -> portcullis.v1.TimeFinding
-	59, // 34: portcullis.v1.ResetTimeResponse.position:type_name -> portcullis.v1.Position
-	56, // 35: portcullis.v1.TimeFinding.due:type_name -> google.protobuf.Timestamp
-	57, // 36: portcullis.v1.LeaseConfig.length:type_name -> google.protobuf.Duration
-	57, // 37: portcullis.v1.LeaseConfig.renewal:type_name -> google.protobuf.Duration
-	57, // 38: portcullis.v1.LeaseConfig.lag:type_name -> google.protobuf.Duration
-	51, // 39: portcullis.v1.LeaseConfig.roster:type_name -> portcullis.v1.LeaseRoster
-	60, // 40: portcullis.v1.GetLeaseConfigRequest.consistency:type_name -> portcullis.v1.Consistency
-	50, // 41: portcullis.v1.GetLeaseConfigResponse.config:type_name -> portcullis.v1.LeaseConfig
-	59, // 42: portcullis.v1.GetLeaseConfigResponse.position:type_name -> portcullis.v1.Position
-	57, // 43: portcullis.v1.SetLeaseConfigRequest.length:type_name -> google.protobuf.Duration
-	57, // 44: portcullis.v1.SetLeaseConfigRequest.renewal:type_name -> google.protobuf.Duration
-	57, // 45: portcullis.v1.SetLeaseConfigRequest.lag:type_name -> google.protobuf.Duration
-	51, // 46: portcullis.v1.SetLeaseConfigRequest.roster:type_name -> portcullis.v1.LeaseRoster
-	58, // 47: portcullis.v1.SetLeaseConfigRequest.options:type_name -> portcullis.v1.WriteOptions
-	50, // 48: portcullis.v1.SetLeaseConfigResponse.config:type_name -> portcullis.v1.LeaseConfig
-	59, // 49: portcullis.v1.SetLeaseConfigResponse.position:type_name -> portcullis.v1.Position
-	1,  // 50: portcullis.v1.Cluster.Init:input_type -> portcullis.v1.InitRequest
-	3,  // 51: portcullis.v1.Cluster.Status:input_type -> portcullis.v1.StatusRequest
-	7,  // 52: portcullis.v1.Cluster.GetReplicationStatus:input_type -> portcullis.v1.GetReplicationStatusRequest
-	10, // 53: portcullis.v1.Cluster.GetLoadProgress:input_type -> portcullis.v1.GetLoadProgressRequest
-	13, // 54: portcullis.v1.Cluster.Join:input_type -> portcullis.v1.JoinRequest
-	31, // 55: portcullis.v1.Cluster.AddNode:input_type -> portcullis.v1.AddNodeRequest
-	33, // 56: portcullis.v1.Cluster.PromoteNode:input_type -> portcullis.v1.PromoteNodeRequest
-	35, // 57: portcullis.v1.Cluster.UpdateNode:input_type -> portcullis.v1.UpdateNodeRequest
-	37, // 58: portcullis.v1.Cluster.RemoveNode:input_type -> portcullis.v1.RemoveNodeRequest
-	39, // 59: portcullis.v1.Cluster.TransferLeader:input_type -> portcullis.v1.TransferLeaderRequest
-	41, // 60: portcullis.v1.Cluster.StateHash:input_type -> portcullis.v1.StateHashRequest
-	52, // 61: portcullis.v1.Cluster.GetLeaseConfig:input_type -> portcullis.v1.GetLeaseConfigRequest
-	54, // 62: portcullis.v1.Cluster.SetLeaseConfig:input_type -> portcullis.v1.SetLeaseConfigRequest
-	43, // 63: portcullis.v1.Cluster.GetLeaderPreference:input_type -> portcullis.v1.GetLeaderPreferenceRequest
-	45, // 64: portcullis.v1.Cluster.SetLeaderPreference:input_type -> portcullis.v1.SetLeaderPreferenceRequest
-	47, // 65: portcullis.v1.Cluster.ResetTime:input_type -> portcullis.v1.ResetTimeRequest
-	16, // 66: portcullis.v1.Cluster.CreateJoinToken:input_type -> portcullis.v1.CreateJoinTokenRequest
-	19, // 67: portcullis.v1.Cluster.ListJoinTokens:input_type -> portcullis.v1.ListJoinTokensRequest
-	21, // 68: portcullis.v1.Cluster.RevokeJoinToken:input_type -> portcullis.v1.RevokeJoinTokenRequest
-	23, // 69: portcullis.v1.Cluster.RotateAuthority:input_type -> portcullis.v1.RotateAuthorityRequest
-	25, // 70: portcullis.v1.Cluster.ImportAuthority:input_type -> portcullis.v1.ImportAuthorityRequest
-	27, // 71: portcullis.v1.Cluster.ListAuthorities:input_type -> portcullis.v1.ListAuthoritiesRequest
-	29, // 72: portcullis.v1.Cluster.DropAuthority:input_type -> portcullis.v1.DropAuthorityRequest
-	2,  // 73: portcullis.v1.Cluster.Init:output_type -> portcullis.v1.InitResponse
-	4,  // 74: portcullis.v1.Cluster.Status:output_type -> portcullis.v1.StatusResponse
-	8,  // 75: portcullis.v1.Cluster.GetReplicationStatus:output_type -> portcullis.v1.GetReplicationStatusResponse
-	11, // 76: portcullis.v1.Cluster.GetLoadProgress:output_type -> portcullis.v1.GetLoadProgressResponse
-	14, // 77: portcullis.v1.Cluster.Join:output_type -> portcullis.v1.JoinResponse
-	32, // 78: portcullis.v1.Cluster.AddNode:output_type -> portcullis.v1.AddNodeResponse
-	34, // 79: portcullis.v1.Cluster.PromoteNode:output_type -> portcullis.v1.PromoteNodeResponse
-	36, // 80: portcullis.v1.Cluster.UpdateNode:output_type -> portcullis.v1.UpdateNodeResponse
-	38, // 81: portcullis.v1.Cluster.RemoveNode:output_type -> portcullis.v1.RemoveNodeResponse
-	40, // 82: portcullis.v1.Cluster.TransferLeader:output_type -> portcullis.v1.TransferLeaderResponse
-	42, // 83: portcullis.v1.Cluster.StateHash:output_type -> portcullis.v1.StateHashResponse
-	53, // 84: portcullis.v1.Cluster.GetLeaseConfig:output_type -> portcullis.v1.GetLeaseConfigResponse
-	55, // 85: portcullis.v1.Cluster.SetLeaseConfig:output_type -> portcullis.v1.SetLeaseConfigResponse
-	44, // 86: portcullis.v1.Cluster.GetLeaderPreference:output_type -> portcullis.v1.GetLeaderPreferenceResponse
-	46, // 87: portcullis.v1.Cluster.SetLeaderPreference:output_type -> portcullis.v1.SetLeaderPreferenceResponse
-	48, // 88: portcullis.v1.Cluster.ResetTime:output_type -> portcullis.v1.ResetTimeResponse
-	17, // 89: portcullis.v1.Cluster.CreateJoinToken:output_type -> portcullis.v1.CreateJoinTokenResponse
-	20, // 90: portcullis.v1.Cluster.ListJoinTokens:output_type -> portcullis.v1.ListJoinTokensResponse
-	22, // 91: portcullis.v1.Cluster.RevokeJoinToken:output_type -> portcullis.v1.RevokeJoinTokenResponse
-	24, // 92: portcullis.v1.Cluster.RotateAuthority:output_type -> portcullis.v1.RotateAuthorityResponse
-	26, // 93: portcullis.v1.Cluster.ImportAuthority:output_type -> portcullis.v1.ImportAuthorityResponse
-	28, // 94: portcullis.v1.Cluster.ListAuthorities:output_type -> portcullis.v1.ListAuthoritiesResponse
-	30, // 95: portcullis.v1.Cluster.DropAuthority:output_type -> portcullis.v1.DropAuthorityResponse
-	73, // [73:96] is the sub-list for method output_type
-	50, // [50:73] is the sub-list for method input_type
-	50, // [50:50] is the sub-list for extension type_name
-	50, // [50:50] is the sub-list for extension extendee
-	0,  // [0:50] is the sub-list for field type_name
+	7,  // 1: portcullis.v1.StatusResponse.replication:type_name -> portcullis.v1.ReplicationStatus
+	9,  // 2: portcullis.v1.StatusResponse.loading:type_name -> portcullis.v1.LoadProgress
+	0,  // 3: portcullis.v1.Node.role:type_name -> portcullis.v1.NodeRole
+	6,  // 4: portcullis.v1.Node.lease:type_name -> portcullis.v1.Lease
+	48, // 5: portcullis.v1.Node.certificate_ends:type_name -> google.protobuf.Timestamp
+	8,  // 6: portcullis.v1.ReplicationStatus.peers:type_name -> portcullis.v1.PeerReplication
+	49, // 7: portcullis.v1.PeerReplication.round_trip:type_name -> google.protobuf.Duration
+	10, // 8: portcullis.v1.LoadProgress.nodes:type_name -> portcullis.v1.LoadingNode
+	13, // 9: portcullis.v1.JoinResponse.authorities:type_name -> portcullis.v1.Authority
+	49, // 10: portcullis.v1.CreateJoinTokenRequest.lasting:type_name -> google.protobuf.Duration
+	50, // 11: portcullis.v1.CreateJoinTokenRequest.options:type_name -> portcullis.v1.WriteOptions
+	16, // 12: portcullis.v1.CreateJoinTokenResponse.join_token:type_name -> portcullis.v1.JoinToken
+	51, // 13: portcullis.v1.CreateJoinTokenResponse.position:type_name -> portcullis.v1.Position
+	48, // 14: portcullis.v1.JoinToken.expires:type_name -> google.protobuf.Timestamp
+	16, // 15: portcullis.v1.ListJoinTokensResponse.join_tokens:type_name -> portcullis.v1.JoinToken
+	50, // 16: portcullis.v1.RevokeJoinTokenRequest.options:type_name -> portcullis.v1.WriteOptions
+	51, // 17: portcullis.v1.RevokeJoinTokenResponse.position:type_name -> portcullis.v1.Position
+	50, // 18: portcullis.v1.RotateAuthorityRequest.options:type_name -> portcullis.v1.WriteOptions
+	13, // 19: portcullis.v1.RotateAuthorityResponse.authority:type_name -> portcullis.v1.Authority
+	51, // 20: portcullis.v1.RotateAuthorityResponse.position:type_name -> portcullis.v1.Position
+	13, // 21: portcullis.v1.ListAuthoritiesResponse.authorities:type_name -> portcullis.v1.Authority
+	50, // 22: portcullis.v1.DropAuthorityRequest.options:type_name -> portcullis.v1.WriteOptions
+	51, // 23: portcullis.v1.DropAuthorityResponse.position:type_name -> portcullis.v1.Position
+	50, // 24: portcullis.v1.ResetTimeRequest.options:type_name -> portcullis.v1.WriteOptions
+	48, // 25: portcullis.v1.ResetTimeResponse.time:type_name -> google.protobuf.Timestamp
+	48, // 26: portcullis.v1.ResetTimeResponse.log_time:type_name -> google.protobuf.Timestamp
+	51, // 27: portcullis.v1.ResetTimeResponse.last_correct:type_name -> portcullis.v1.Position
+	41, // 28: portcullis.v1.ResetTimeResponse.findings:type_name -> portcullis.v1.TimeFinding
+	51, // 29: portcullis.v1.ResetTimeResponse.position:type_name -> portcullis.v1.Position
+	48, // 30: portcullis.v1.TimeFinding.due:type_name -> google.protobuf.Timestamp
+	49, // 31: portcullis.v1.LeaseConfig.length:type_name -> google.protobuf.Duration
+	49, // 32: portcullis.v1.LeaseConfig.renewal:type_name -> google.protobuf.Duration
+	49, // 33: portcullis.v1.LeaseConfig.lag:type_name -> google.protobuf.Duration
+	43, // 34: portcullis.v1.LeaseConfig.roster:type_name -> portcullis.v1.LeaseRoster
+	52, // 35: portcullis.v1.GetLeaseConfigRequest.consistency:type_name -> portcullis.v1.Consistency
+	53, // 36: portcullis.v1.GetLeaseConfigRequest.read_mask:type_name -> google.protobuf.FieldMask
+	42, // 37: portcullis.v1.GetLeaseConfigResponse.config:type_name -> portcullis.v1.LeaseConfig
+	51, // 38: portcullis.v1.GetLeaseConfigResponse.position:type_name -> portcullis.v1.Position
+	49, // 39: portcullis.v1.SetLeaseConfigRequest.length:type_name -> google.protobuf.Duration
+	49, // 40: portcullis.v1.SetLeaseConfigRequest.renewal:type_name -> google.protobuf.Duration
+	49, // 41: portcullis.v1.SetLeaseConfigRequest.lag:type_name -> google.protobuf.Duration
+	43, // 42: portcullis.v1.SetLeaseConfigRequest.roster:type_name -> portcullis.v1.LeaseRoster
+	50, // 43: portcullis.v1.SetLeaseConfigRequest.options:type_name -> portcullis.v1.WriteOptions
+	53, // 44: portcullis.v1.SetLeaseConfigRequest.update_mask:type_name -> google.protobuf.FieldMask
+	42, // 45: portcullis.v1.SetLeaseConfigResponse.config:type_name -> portcullis.v1.LeaseConfig
+	51, // 46: portcullis.v1.SetLeaseConfigResponse.position:type_name -> portcullis.v1.Position
+	1,  // 47: portcullis.v1.Cluster.Init:input_type -> portcullis.v1.InitRequest
+	3,  // 48: portcullis.v1.Cluster.Status:input_type -> portcullis.v1.StatusRequest
+	11, // 49: portcullis.v1.Cluster.Join:input_type -> portcullis.v1.JoinRequest
+	27, // 50: portcullis.v1.Cluster.AddNode:input_type -> portcullis.v1.AddNodeRequest
+	29, // 51: portcullis.v1.Cluster.PromoteNode:input_type -> portcullis.v1.PromoteNodeRequest
+	31, // 52: portcullis.v1.Cluster.UpdateNode:input_type -> portcullis.v1.UpdateNodeRequest
+	33, // 53: portcullis.v1.Cluster.RemoveNode:input_type -> portcullis.v1.RemoveNodeRequest
+	35, // 54: portcullis.v1.Cluster.TransferLeader:input_type -> portcullis.v1.TransferLeaderRequest
+	37, // 55: portcullis.v1.Cluster.StateHash:input_type -> portcullis.v1.StateHashRequest
+	44, // 56: portcullis.v1.Cluster.GetLeaseConfig:input_type -> portcullis.v1.GetLeaseConfigRequest
+	46, // 57: portcullis.v1.Cluster.SetLeaseConfig:input_type -> portcullis.v1.SetLeaseConfigRequest
+	39, // 58: portcullis.v1.Cluster.ResetTime:input_type -> portcullis.v1.ResetTimeRequest
+	14, // 59: portcullis.v1.Cluster.CreateJoinToken:input_type -> portcullis.v1.CreateJoinTokenRequest
+	17, // 60: portcullis.v1.Cluster.ListJoinTokens:input_type -> portcullis.v1.ListJoinTokensRequest
+	19, // 61: portcullis.v1.Cluster.RevokeJoinToken:input_type -> portcullis.v1.RevokeJoinTokenRequest
+	21, // 62: portcullis.v1.Cluster.RotateAuthority:input_type -> portcullis.v1.RotateAuthorityRequest
+	23, // 63: portcullis.v1.Cluster.ListAuthorities:input_type -> portcullis.v1.ListAuthoritiesRequest
+	25, // 64: portcullis.v1.Cluster.DropAuthority:input_type -> portcullis.v1.DropAuthorityRequest
+	2,  // 65: portcullis.v1.Cluster.Init:output_type -> portcullis.v1.InitResponse
+	4,  // 66: portcullis.v1.Cluster.Status:output_type -> portcullis.v1.StatusResponse
+	12, // 67: portcullis.v1.Cluster.Join:output_type -> portcullis.v1.JoinResponse
+	28, // 68: portcullis.v1.Cluster.AddNode:output_type -> portcullis.v1.AddNodeResponse
+	30, // 69: portcullis.v1.Cluster.PromoteNode:output_type -> portcullis.v1.PromoteNodeResponse
+	32, // 70: portcullis.v1.Cluster.UpdateNode:output_type -> portcullis.v1.UpdateNodeResponse
+	34, // 71: portcullis.v1.Cluster.RemoveNode:output_type -> portcullis.v1.RemoveNodeResponse
+	36, // 72: portcullis.v1.Cluster.TransferLeader:output_type -> portcullis.v1.TransferLeaderResponse
+	38, // 73: portcullis.v1.Cluster.StateHash:output_type -> portcullis.v1.StateHashResponse
+	45, // 74: portcullis.v1.Cluster.GetLeaseConfig:output_type -> portcullis.v1.GetLeaseConfigResponse
+	47, // 75: portcullis.v1.Cluster.SetLeaseConfig:output_type -> portcullis.v1.SetLeaseConfigResponse
+	40, // 76: portcullis.v1.Cluster.ResetTime:output_type -> portcullis.v1.ResetTimeResponse
+	15, // 77: portcullis.v1.Cluster.CreateJoinToken:output_type -> portcullis.v1.CreateJoinTokenResponse
+	18, // 78: portcullis.v1.Cluster.ListJoinTokens:output_type -> portcullis.v1.ListJoinTokensResponse
+	20, // 79: portcullis.v1.Cluster.RevokeJoinToken:output_type -> portcullis.v1.RevokeJoinTokenResponse
+	22, // 80: portcullis.v1.Cluster.RotateAuthority:output_type -> portcullis.v1.RotateAuthorityResponse
+	24, // 81: portcullis.v1.Cluster.ListAuthorities:output_type -> portcullis.v1.ListAuthoritiesResponse
+	26, // 82: portcullis.v1.Cluster.DropAuthority:output_type -> portcullis.v1.DropAuthorityResponse
+	65, // [65:83] is the sub-list for method output_type
+	47, // [47:65] is the sub-list for method input_type
+	47, // [47:47] is the sub-list for extension type_name
+	47, // [47:47] is the sub-list for extension extendee
+	0,  // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_portcullis_v1_cluster_proto_init() }
@@ -3745,14 +3391,15 @@ func file_portcullis_v1_cluster_proto_init() {
 	}
 	file_portcullis_v1_common_proto_init()
 	file_portcullis_v1_options_proto_init()
-	file_portcullis_v1_cluster_proto_msgTypes[53].OneofWrappers = []any{}
+	file_portcullis_v1_cluster_proto_msgTypes[20].OneofWrappers = []any{}
+	file_portcullis_v1_cluster_proto_msgTypes[45].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_cluster_proto_rawDesc), len(file_portcullis_v1_cluster_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   55,
+			NumMessages:   47,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

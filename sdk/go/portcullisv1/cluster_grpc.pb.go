@@ -19,29 +19,24 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Cluster_Init_FullMethodName                 = "/portcullis.v1.Cluster/Init"
-	Cluster_Status_FullMethodName               = "/portcullis.v1.Cluster/Status"
-	Cluster_GetReplicationStatus_FullMethodName = "/portcullis.v1.Cluster/GetReplicationStatus"
-	Cluster_GetLoadProgress_FullMethodName      = "/portcullis.v1.Cluster/GetLoadProgress"
-	Cluster_Join_FullMethodName                 = "/portcullis.v1.Cluster/Join"
-	Cluster_AddNode_FullMethodName              = "/portcullis.v1.Cluster/AddNode"
-	Cluster_PromoteNode_FullMethodName          = "/portcullis.v1.Cluster/PromoteNode"
-	Cluster_UpdateNode_FullMethodName           = "/portcullis.v1.Cluster/UpdateNode"
-	Cluster_RemoveNode_FullMethodName           = "/portcullis.v1.Cluster/RemoveNode"
-	Cluster_TransferLeader_FullMethodName       = "/portcullis.v1.Cluster/TransferLeader"
-	Cluster_StateHash_FullMethodName            = "/portcullis.v1.Cluster/StateHash"
-	Cluster_GetLeaseConfig_FullMethodName       = "/portcullis.v1.Cluster/GetLeaseConfig"
-	Cluster_SetLeaseConfig_FullMethodName       = "/portcullis.v1.Cluster/SetLeaseConfig"
-	Cluster_GetLeaderPreference_FullMethodName  = "/portcullis.v1.Cluster/GetLeaderPreference"
-	Cluster_SetLeaderPreference_FullMethodName  = "/portcullis.v1.Cluster/SetLeaderPreference"
-	Cluster_ResetTime_FullMethodName            = "/portcullis.v1.Cluster/ResetTime"
-	Cluster_CreateJoinToken_FullMethodName      = "/portcullis.v1.Cluster/CreateJoinToken"
-	Cluster_ListJoinTokens_FullMethodName       = "/portcullis.v1.Cluster/ListJoinTokens"
-	Cluster_RevokeJoinToken_FullMethodName      = "/portcullis.v1.Cluster/RevokeJoinToken"
-	Cluster_RotateAuthority_FullMethodName      = "/portcullis.v1.Cluster/RotateAuthority"
-	Cluster_ImportAuthority_FullMethodName      = "/portcullis.v1.Cluster/ImportAuthority"
-	Cluster_ListAuthorities_FullMethodName      = "/portcullis.v1.Cluster/ListAuthorities"
-	Cluster_DropAuthority_FullMethodName        = "/portcullis.v1.Cluster/DropAuthority"
+	Cluster_Init_FullMethodName            = "/portcullis.v1.Cluster/Init"
+	Cluster_Status_FullMethodName          = "/portcullis.v1.Cluster/Status"
+	Cluster_Join_FullMethodName            = "/portcullis.v1.Cluster/Join"
+	Cluster_AddNode_FullMethodName         = "/portcullis.v1.Cluster/AddNode"
+	Cluster_PromoteNode_FullMethodName     = "/portcullis.v1.Cluster/PromoteNode"
+	Cluster_UpdateNode_FullMethodName      = "/portcullis.v1.Cluster/UpdateNode"
+	Cluster_RemoveNode_FullMethodName      = "/portcullis.v1.Cluster/RemoveNode"
+	Cluster_TransferLeader_FullMethodName  = "/portcullis.v1.Cluster/TransferLeader"
+	Cluster_StateHash_FullMethodName       = "/portcullis.v1.Cluster/StateHash"
+	Cluster_GetLeaseConfig_FullMethodName  = "/portcullis.v1.Cluster/GetLeaseConfig"
+	Cluster_SetLeaseConfig_FullMethodName  = "/portcullis.v1.Cluster/SetLeaseConfig"
+	Cluster_ResetTime_FullMethodName       = "/portcullis.v1.Cluster/ResetTime"
+	Cluster_CreateJoinToken_FullMethodName = "/portcullis.v1.Cluster/CreateJoinToken"
+	Cluster_ListJoinTokens_FullMethodName  = "/portcullis.v1.Cluster/ListJoinTokens"
+	Cluster_RevokeJoinToken_FullMethodName = "/portcullis.v1.Cluster/RevokeJoinToken"
+	Cluster_RotateAuthority_FullMethodName = "/portcullis.v1.Cluster/RotateAuthority"
+	Cluster_ListAuthorities_FullMethodName = "/portcullis.v1.Cluster/ListAuthorities"
+	Cluster_DropAuthority_FullMethodName   = "/portcullis.v1.Cluster/DropAuthority"
 )
 
 // ClusterClient is the client API for Cluster service.
@@ -54,10 +49,6 @@ type ClusterClient interface {
 	Init(ctx context.Context, in *InitRequest, opts ...grpc.CallOption) (*InitResponse, error)
 	// Returns the status of the cluster as the called node sees it. Not linearizable.
 	Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*StatusResponse, error)
-	// Returns each member's replication progress as the leader sees it. Not linearizable.
-	GetReplicationStatus(ctx context.Context, in *GetReplicationStatusRequest, opts ...grpc.CallOption) (*GetReplicationStatusResponse, error)
-	// Returns the members that are still loading their data, and answer from disk meanwhile. Not linearizable.
-	GetLoadProgress(ctx context.Context, in *GetLoadProgressRequest, opts ...grpc.CallOption) (*GetLoadProgressResponse, error)
 	// Adds the calling node to the cluster as a learner. Each node ID can join only once.
 	Join(ctx context.Context, in *JoinRequest, opts ...grpc.CallOption) (*JoinResponse, error)
 	// Adds a node as a learner before it joins. A learner receives the log but does not vote.
@@ -73,15 +64,10 @@ type ClusterClient interface {
 	TransferLeader(ctx context.Context, in *TransferLeaderRequest, opts ...grpc.CallOption) (*TransferLeaderResponse, error)
 	// Returns the hash of the called node's state at a revision.
 	StateHash(ctx context.Context, in *StateHashRequest, opts ...grpc.CallOption) (*StateHashResponse, error)
-	// Returns the read lease configuration.
+	// Returns the read lease configuration and the preferred regions for the leader.
 	GetLeaseConfig(ctx context.Context, in *GetLeaseConfigRequest, opts ...grpc.CallOption) (*GetLeaseConfigResponse, error)
-	// Updates the read lease configuration. Unset fields keep their values.
+	// Updates either the read lease configuration or the preferred regions for the leader.
 	SetLeaseConfig(ctx context.Context, in *SetLeaseConfigRequest, opts ...grpc.CallOption) (*SetLeaseConfigResponse, error)
-	// Returns the preferred regions for the leader.
-	GetLeaderPreference(ctx context.Context, in *GetLeaderPreferenceRequest, opts ...grpc.CallOption) (*GetLeaderPreferenceResponse, error)
-	// Sets the preferred regions for the leader. Leadership moves to the first listed region that has a healthy voter.
-	// Requires cluster version 9.
-	SetLeaderPreference(ctx context.Context, in *SetLeaderPreferenceRequest, opts ...grpc.CallOption) (*SetLeaderPreferenceResponse, error)
 	// Resets the log's time to the confirmed time, and reports records that started or expired early. Requires cluster
 	// version 9.
 	ResetTime(ctx context.Context, in *ResetTimeRequest, opts ...grpc.CallOption) (*ResetTimeResponse, error)
@@ -94,8 +80,6 @@ type ClusterClient interface {
 	// Creates a new certificate authority (CA) for node certificates. Certificates signed by the previous CA remain valid
 	// until that CA is dropped.
 	RotateAuthority(ctx context.Context, in *RotateAuthorityRequest, opts ...grpc.CallOption) (*RotateAuthorityResponse, error)
-	// Like `RotateAuthority`, but with a certificate authority that the caller provides.
-	ImportAuthority(ctx context.Context, in *ImportAuthorityRequest, opts ...grpc.CallOption) (*ImportAuthorityResponse, error)
 	// Lists the trusted certificate authorities.
 	ListAuthorities(ctx context.Context, in *ListAuthoritiesRequest, opts ...grpc.CallOption) (*ListAuthoritiesResponse, error)
 	// Stops trusting a certificate authority.
@@ -124,26 +108,6 @@ func (c *clusterClient) Status(ctx context.Context, in *StatusRequest, opts ...g
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(StatusResponse)
 	err := c.cc.Invoke(ctx, Cluster_Status_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *clusterClient) GetReplicationStatus(ctx context.Context, in *GetReplicationStatusRequest, opts ...grpc.CallOption) (*GetReplicationStatusResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(GetReplicationStatusResponse)
-	err := c.cc.Invoke(ctx, Cluster_GetReplicationStatus_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *clusterClient) GetLoadProgress(ctx context.Context, in *GetLoadProgressRequest, opts ...grpc.CallOption) (*GetLoadProgressResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(GetLoadProgressResponse)
-	err := c.cc.Invoke(ctx, Cluster_GetLoadProgress_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -240,26 +204,6 @@ func (c *clusterClient) SetLeaseConfig(ctx context.Context, in *SetLeaseConfigRe
 	return out, nil
 }
 
-func (c *clusterClient) GetLeaderPreference(ctx context.Context, in *GetLeaderPreferenceRequest, opts ...grpc.CallOption) (*GetLeaderPreferenceResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(GetLeaderPreferenceResponse)
-	err := c.cc.Invoke(ctx, Cluster_GetLeaderPreference_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *clusterClient) SetLeaderPreference(ctx context.Context, in *SetLeaderPreferenceRequest, opts ...grpc.CallOption) (*SetLeaderPreferenceResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(SetLeaderPreferenceResponse)
-	err := c.cc.Invoke(ctx, Cluster_SetLeaderPreference_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 func (c *clusterClient) ResetTime(ctx context.Context, in *ResetTimeRequest, opts ...grpc.CallOption) (*ResetTimeResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ResetTimeResponse)
@@ -310,16 +254,6 @@ func (c *clusterClient) RotateAuthority(ctx context.Context, in *RotateAuthority
 	return out, nil
 }
 
-func (c *clusterClient) ImportAuthority(ctx context.Context, in *ImportAuthorityRequest, opts ...grpc.CallOption) (*ImportAuthorityResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ImportAuthorityResponse)
-	err := c.cc.Invoke(ctx, Cluster_ImportAuthority_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 func (c *clusterClient) ListAuthorities(ctx context.Context, in *ListAuthoritiesRequest, opts ...grpc.CallOption) (*ListAuthoritiesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListAuthoritiesResponse)
@@ -350,10 +284,6 @@ type ClusterServer interface {
 	Init(context.Context, *InitRequest) (*InitResponse, error)
 	// Returns the status of the cluster as the called node sees it. Not linearizable.
 	Status(context.Context, *StatusRequest) (*StatusResponse, error)
-	// Returns each member's replication progress as the leader sees it. Not linearizable.
-	GetReplicationStatus(context.Context, *GetReplicationStatusRequest) (*GetReplicationStatusResponse, error)
-	// Returns the members that are still loading their data, and answer from disk meanwhile. Not linearizable.
-	GetLoadProgress(context.Context, *GetLoadProgressRequest) (*GetLoadProgressResponse, error)
 	// Adds the calling node to the cluster as a learner. Each node ID can join only once.
 	Join(context.Context, *JoinRequest) (*JoinResponse, error)
 	// Adds a node as a learner before it joins. A learner receives the log but does not vote.
@@ -369,15 +299,10 @@ type ClusterServer interface {
 	TransferLeader(context.Context, *TransferLeaderRequest) (*TransferLeaderResponse, error)
 	// Returns the hash of the called node's state at a revision.
 	StateHash(context.Context, *StateHashRequest) (*StateHashResponse, error)
-	// Returns the read lease configuration.
+	// Returns the read lease configuration and the preferred regions for the leader.
 	GetLeaseConfig(context.Context, *GetLeaseConfigRequest) (*GetLeaseConfigResponse, error)
-	// Updates the read lease configuration. Unset fields keep their values.
+	// Updates either the read lease configuration or the preferred regions for the leader.
 	SetLeaseConfig(context.Context, *SetLeaseConfigRequest) (*SetLeaseConfigResponse, error)
-	// Returns the preferred regions for the leader.
-	GetLeaderPreference(context.Context, *GetLeaderPreferenceRequest) (*GetLeaderPreferenceResponse, error)
-	// Sets the preferred regions for the leader. Leadership moves to the first listed region that has a healthy voter.
-	// Requires cluster version 9.
-	SetLeaderPreference(context.Context, *SetLeaderPreferenceRequest) (*SetLeaderPreferenceResponse, error)
 	// Resets the log's time to the confirmed time, and reports records that started or expired early. Requires cluster
 	// version 9.
 	ResetTime(context.Context, *ResetTimeRequest) (*ResetTimeResponse, error)
@@ -390,8 +315,6 @@ type ClusterServer interface {
 	// Creates a new certificate authority (CA) for node certificates. Certificates signed by the previous CA remain valid
 	// until that CA is dropped.
 	RotateAuthority(context.Context, *RotateAuthorityRequest) (*RotateAuthorityResponse, error)
-	// Like `RotateAuthority`, but with a certificate authority that the caller provides.
-	ImportAuthority(context.Context, *ImportAuthorityRequest) (*ImportAuthorityResponse, error)
 	// Lists the trusted certificate authorities.
 	ListAuthorities(context.Context, *ListAuthoritiesRequest) (*ListAuthoritiesResponse, error)
 	// Stops trusting a certificate authority.
@@ -411,12 +334,6 @@ func (UnimplementedClusterServer) Init(context.Context, *InitRequest) (*InitResp
 }
 func (UnimplementedClusterServer) Status(context.Context, *StatusRequest) (*StatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Status not implemented")
-}
-func (UnimplementedClusterServer) GetReplicationStatus(context.Context, *GetReplicationStatusRequest) (*GetReplicationStatusResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method GetReplicationStatus not implemented")
-}
-func (UnimplementedClusterServer) GetLoadProgress(context.Context, *GetLoadProgressRequest) (*GetLoadProgressResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method GetLoadProgress not implemented")
 }
 func (UnimplementedClusterServer) Join(context.Context, *JoinRequest) (*JoinResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Join not implemented")
@@ -445,12 +362,6 @@ func (UnimplementedClusterServer) GetLeaseConfig(context.Context, *GetLeaseConfi
 func (UnimplementedClusterServer) SetLeaseConfig(context.Context, *SetLeaseConfigRequest) (*SetLeaseConfigResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetLeaseConfig not implemented")
 }
-func (UnimplementedClusterServer) GetLeaderPreference(context.Context, *GetLeaderPreferenceRequest) (*GetLeaderPreferenceResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method GetLeaderPreference not implemented")
-}
-func (UnimplementedClusterServer) SetLeaderPreference(context.Context, *SetLeaderPreferenceRequest) (*SetLeaderPreferenceResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method SetLeaderPreference not implemented")
-}
 func (UnimplementedClusterServer) ResetTime(context.Context, *ResetTimeRequest) (*ResetTimeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ResetTime not implemented")
 }
@@ -465,9 +376,6 @@ func (UnimplementedClusterServer) RevokeJoinToken(context.Context, *RevokeJoinTo
 }
 func (UnimplementedClusterServer) RotateAuthority(context.Context, *RotateAuthorityRequest) (*RotateAuthorityResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RotateAuthority not implemented")
-}
-func (UnimplementedClusterServer) ImportAuthority(context.Context, *ImportAuthorityRequest) (*ImportAuthorityResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method ImportAuthority not implemented")
 }
 func (UnimplementedClusterServer) ListAuthorities(context.Context, *ListAuthoritiesRequest) (*ListAuthoritiesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListAuthorities not implemented")
@@ -528,42 +436,6 @@ func _Cluster_Status_Handler(srv interface{}, ctx context.Context, dec func(inte
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ClusterServer).Status(ctx, req.(*StatusRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Cluster_GetReplicationStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(GetReplicationStatusRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(ClusterServer).GetReplicationStatus(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Cluster_GetReplicationStatus_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(ClusterServer).GetReplicationStatus(ctx, req.(*GetReplicationStatusRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Cluster_GetLoadProgress_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(GetLoadProgressRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(ClusterServer).GetLoadProgress(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Cluster_GetLoadProgress_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(ClusterServer).GetLoadProgress(ctx, req.(*GetLoadProgressRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -730,42 +602,6 @@ func _Cluster_SetLeaseConfig_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Cluster_GetLeaderPreference_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(GetLeaderPreferenceRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(ClusterServer).GetLeaderPreference(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Cluster_GetLeaderPreference_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(ClusterServer).GetLeaderPreference(ctx, req.(*GetLeaderPreferenceRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Cluster_SetLeaderPreference_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(SetLeaderPreferenceRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(ClusterServer).SetLeaderPreference(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Cluster_SetLeaderPreference_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(ClusterServer).SetLeaderPreference(ctx, req.(*SetLeaderPreferenceRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 func _Cluster_ResetTime_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ResetTimeRequest)
 	if err := dec(in); err != nil {
@@ -856,24 +692,6 @@ func _Cluster_RotateAuthority_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Cluster_ImportAuthority_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ImportAuthorityRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(ClusterServer).ImportAuthority(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Cluster_ImportAuthority_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(ClusterServer).ImportAuthority(ctx, req.(*ImportAuthorityRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 func _Cluster_ListAuthorities_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListAuthoritiesRequest)
 	if err := dec(in); err != nil {
@@ -926,14 +744,6 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Cluster_Status_Handler,
 		},
 		{
-			MethodName: "GetReplicationStatus",
-			Handler:    _Cluster_GetReplicationStatus_Handler,
-		},
-		{
-			MethodName: "GetLoadProgress",
-			Handler:    _Cluster_GetLoadProgress_Handler,
-		},
-		{
 			MethodName: "Join",
 			Handler:    _Cluster_Join_Handler,
 		},
@@ -970,14 +780,6 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Cluster_SetLeaseConfig_Handler,
 		},
 		{
-			MethodName: "GetLeaderPreference",
-			Handler:    _Cluster_GetLeaderPreference_Handler,
-		},
-		{
-			MethodName: "SetLeaderPreference",
-			Handler:    _Cluster_SetLeaderPreference_Handler,
-		},
-		{
 			MethodName: "ResetTime",
 			Handler:    _Cluster_ResetTime_Handler,
 		},
@@ -996,10 +798,6 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RotateAuthority",
 			Handler:    _Cluster_RotateAuthority_Handler,
-		},
-		{
-			MethodName: "ImportAuthority",
-			Handler:    _Cluster_ImportAuthority_Handler,
 		},
 		{
 			MethodName: "ListAuthorities",

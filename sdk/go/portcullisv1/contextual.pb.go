@@ -167,406 +167,6 @@ func (x *BatchCheckContextualRequest) GetRelationships() []string {
 	return nil
 }
 
-// The request for `ContextualAuthorization.LookupPermissionsContextual`.
-type LookupPermissionsContextualRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The tenant. Defaults to `default`.
-	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// The subject whose permissions are listed.
-	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
-	// The resource on which permissions are listed.
-	Resource string `protobuf:"bytes,3,opt,name=resource,proto3" json:"resource,omitempty"`
-	// The required consistency. Defaults to linearizable.
-	Consistency *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
-	// The context for evaluating caveats, as a JSON object. Optional.
-	Context string `protobuf:"bytes,5,opt,name=context,proto3" json:"context,omitempty"`
-	// The contextual relationships, such as `group:eng#member@user:alice`, at most 100.
-	Relationships []string `protobuf:"bytes,6,rep,name=relationships,proto3" json:"relationships,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *LookupPermissionsContextualRequest) Reset() {
-	*x = LookupPermissionsContextualRequest{}
-	mi := &file_portcullis_v1_contextual_proto_msgTypes[2]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *LookupPermissionsContextualRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*LookupPermissionsContextualRequest) ProtoMessage() {}
-
-func (x *LookupPermissionsContextualRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_contextual_proto_msgTypes[2]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use LookupPermissionsContextualRequest.ProtoReflect.Descriptor instead.
-func (*LookupPermissionsContextualRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_contextual_proto_rawDescGZIP(), []int{2}
-}
-
-func (x *LookupPermissionsContextualRequest) GetTenant() string {
-	if x != nil {
-		return x.Tenant
-	}
-	return ""
-}
-
-func (x *LookupPermissionsContextualRequest) GetSubject() string {
-	if x != nil {
-		return x.Subject
-	}
-	return ""
-}
-
-func (x *LookupPermissionsContextualRequest) GetResource() string {
-	if x != nil {
-		return x.Resource
-	}
-	return ""
-}
-
-func (x *LookupPermissionsContextualRequest) GetConsistency() *Consistency {
-	if x != nil {
-		return x.Consistency
-	}
-	return nil
-}
-
-func (x *LookupPermissionsContextualRequest) GetContext() string {
-	if x != nil {
-		return x.Context
-	}
-	return ""
-}
-
-func (x *LookupPermissionsContextualRequest) GetRelationships() []string {
-	if x != nil {
-		return x.Relationships
-	}
-	return nil
-}
-
-// The request for `ContextualAuthorization.ExplainContextual`.
-type ExplainContextualRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The tenant. Defaults to `default`.
-	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// The check to explain.
-	Item *CheckItem `protobuf:"bytes,2,opt,name=item,proto3" json:"item,omitempty"`
-	// The required consistency. Defaults to linearizable.
-	Consistency *Consistency `protobuf:"bytes,3,opt,name=consistency,proto3" json:"consistency,omitempty"`
-	// The contextual relationships, such as `group:eng#member@user:alice`, at most 100.
-	Relationships []string `protobuf:"bytes,4,rep,name=relationships,proto3" json:"relationships,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ExplainContextualRequest) Reset() {
-	*x = ExplainContextualRequest{}
-	mi := &file_portcullis_v1_contextual_proto_msgTypes[3]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ExplainContextualRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ExplainContextualRequest) ProtoMessage() {}
-
-func (x *ExplainContextualRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_contextual_proto_msgTypes[3]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ExplainContextualRequest.ProtoReflect.Descriptor instead.
-func (*ExplainContextualRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_contextual_proto_rawDescGZIP(), []int{3}
-}
-
-func (x *ExplainContextualRequest) GetTenant() string {
-	if x != nil {
-		return x.Tenant
-	}
-	return ""
-}
-
-func (x *ExplainContextualRequest) GetItem() *CheckItem {
-	if x != nil {
-		return x.Item
-	}
-	return nil
-}
-
-func (x *ExplainContextualRequest) GetConsistency() *Consistency {
-	if x != nil {
-		return x.Consistency
-	}
-	return nil
-}
-
-func (x *ExplainContextualRequest) GetRelationships() []string {
-	if x != nil {
-		return x.Relationships
-	}
-	return nil
-}
-
-// The request for `ContextualAuthorization.LookupResourcesContextual`.
-type LookupResourcesContextualRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The tenant. Defaults to `default`.
-	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// The subject whose access is looked up.
-	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
-	// The permission that the subject must have.
-	Permission string `protobuf:"bytes,3,opt,name=permission,proto3" json:"permission,omitempty"`
-	// The type of the resources to return, such as `document`.
-	ResourceType string `protobuf:"bytes,4,opt,name=resource_type,json=resourceType,proto3" json:"resource_type,omitempty"`
-	// The required consistency. With `page_token` it cannot be exact, and selects the state in which the results must still hold.
-	Consistency *Consistency `protobuf:"bytes,5,opt,name=consistency,proto3" json:"consistency,omitempty"`
-	// The context for evaluating caveats, as a JSON object. Optional.
-	Context string `protobuf:"bytes,6,opt,name=context,proto3" json:"context,omitempty"`
-	// The maximum number of resources to return, or 0 for no limit.
-	PageSize uint32 `protobuf:"varint,7,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// The `next_page_token` of an earlier response to the same lookup, to resume after it.
-	PageToken string `protobuf:"bytes,8,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// The contextual relationships, such as `group:eng#member@user:alice`, at most 100.
-	Relationships []string `protobuf:"bytes,9,rep,name=relationships,proto3" json:"relationships,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *LookupResourcesContextualRequest) Reset() {
-	*x = LookupResourcesContextualRequest{}
-	mi := &file_portcullis_v1_contextual_proto_msgTypes[4]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *LookupResourcesContextualRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*LookupResourcesContextualRequest) ProtoMessage() {}
-
-func (x *LookupResourcesContextualRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_contextual_proto_msgTypes[4]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use LookupResourcesContextualRequest.ProtoReflect.Descriptor instead.
-func (*LookupResourcesContextualRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_contextual_proto_rawDescGZIP(), []int{4}
-}
-
-func (x *LookupResourcesContextualRequest) GetTenant() string {
-	if x != nil {
-		return x.Tenant
-	}
-	return ""
-}
-
-func (x *LookupResourcesContextualRequest) GetSubject() string {
-	if x != nil {
-		return x.Subject
-	}
-	return ""
-}
-
-func (x *LookupResourcesContextualRequest) GetPermission() string {
-	if x != nil {
-		return x.Permission
-	}
-	return ""
-}
-
-func (x *LookupResourcesContextualRequest) GetResourceType() string {
-	if x != nil {
-		return x.ResourceType
-	}
-	return ""
-}
-
-func (x *LookupResourcesContextualRequest) GetConsistency() *Consistency {
-	if x != nil {
-		return x.Consistency
-	}
-	return nil
-}
-
-func (x *LookupResourcesContextualRequest) GetContext() string {
-	if x != nil {
-		return x.Context
-	}
-	return ""
-}
-
-func (x *LookupResourcesContextualRequest) GetPageSize() uint32 {
-	if x != nil {
-		return x.PageSize
-	}
-	return 0
-}
-
-func (x *LookupResourcesContextualRequest) GetPageToken() string {
-	if x != nil {
-		return x.PageToken
-	}
-	return ""
-}
-
-func (x *LookupResourcesContextualRequest) GetRelationships() []string {
-	if x != nil {
-		return x.Relationships
-	}
-	return nil
-}
-
-// The request for `ContextualAuthorization.LookupSubjectsContextual`.
-type LookupSubjectsContextualRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The tenant. Defaults to `default`.
-	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// The permission that the subjects must have.
-	Permission string `protobuf:"bytes,2,opt,name=permission,proto3" json:"permission,omitempty"`
-	// The resource on which the subjects must have the permission.
-	Resource string `protobuf:"bytes,3,opt,name=resource,proto3" json:"resource,omitempty"`
-	// The type of the subjects to return, such as `user`, or `group#member` for usersets.
-	SubjectType string `protobuf:"bytes,4,opt,name=subject_type,json=subjectType,proto3" json:"subject_type,omitempty"`
-	// The required consistency. With `page_token` it cannot be exact, and selects the state in which the results must still hold.
-	Consistency *Consistency `protobuf:"bytes,5,opt,name=consistency,proto3" json:"consistency,omitempty"`
-	// The context for evaluating caveats, as a JSON object. Optional.
-	Context string `protobuf:"bytes,6,opt,name=context,proto3" json:"context,omitempty"`
-	// The maximum number of subjects to return, not counting a wildcard, or 0 for no limit.
-	PageSize uint32 `protobuf:"varint,7,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// The `next_page_token` of an earlier response to the same lookup, to resume after it.
-	PageToken string `protobuf:"bytes,8,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// The contextual relationships, such as `group:eng#member@user:alice`, at most 100.
-	Relationships []string `protobuf:"bytes,9,rep,name=relationships,proto3" json:"relationships,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *LookupSubjectsContextualRequest) Reset() {
-	*x = LookupSubjectsContextualRequest{}
-	mi := &file_portcullis_v1_contextual_proto_msgTypes[5]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *LookupSubjectsContextualRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*LookupSubjectsContextualRequest) ProtoMessage() {}
-
-func (x *LookupSubjectsContextualRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_contextual_proto_msgTypes[5]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use LookupSubjectsContextualRequest.ProtoReflect.Descriptor instead.
-func (*LookupSubjectsContextualRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_contextual_proto_rawDescGZIP(), []int{5}
-}
-
-func (x *LookupSubjectsContextualRequest) GetTenant() string {
-	if x != nil {
-		return x.Tenant
-	}
-	return ""
-}
-
-func (x *LookupSubjectsContextualRequest) GetPermission() string {
-	if x != nil {
-		return x.Permission
-	}
-	return ""
-}
-
-func (x *LookupSubjectsContextualRequest) GetResource() string {
-	if x != nil {
-		return x.Resource
-	}
-	return ""
-}
-
-func (x *LookupSubjectsContextualRequest) GetSubjectType() string {
-	if x != nil {
-		return x.SubjectType
-	}
-	return ""
-}
-
-func (x *LookupSubjectsContextualRequest) GetConsistency() *Consistency {
-	if x != nil {
-		return x.Consistency
-	}
-	return nil
-}
-
-func (x *LookupSubjectsContextualRequest) GetContext() string {
-	if x != nil {
-		return x.Context
-	}
-	return ""
-}
-
-func (x *LookupSubjectsContextualRequest) GetPageSize() uint32 {
-	if x != nil {
-		return x.PageSize
-	}
-	return 0
-}
-
-func (x *LookupSubjectsContextualRequest) GetPageToken() string {
-	if x != nil {
-		return x.PageToken
-	}
-	return ""
-}
-
-func (x *LookupSubjectsContextualRequest) GetRelationships() []string {
-	if x != nil {
-		return x.Relationships
-	}
-	return nil
-}
-
 var File_portcullis_v1_contextual_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_contextual_proto_rawDesc = "" +
@@ -581,52 +181,10 @@ const file_portcullis_v1_contextual_proto_rawDesc = "" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12.\n" +
 	"\x05items\x18\x02 \x03(\v2\x18.portcullis.v1.CheckItemR\x05items\x12<\n" +
 	"\vconsistency\x18\x03 \x01(\v2\x1a.portcullis.v1.ConsistencyR\vconsistency\x12$\n" +
-	"\rrelationships\x18\x04 \x03(\tR\rrelationships\"\xf0\x01\n" +
-	"\"LookupPermissionsContextualRequest\x12\x16\n" +
-	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x18\n" +
-	"\asubject\x18\x02 \x01(\tR\asubject\x12\x1a\n" +
-	"\bresource\x18\x03 \x01(\tR\bresource\x12<\n" +
-	"\vconsistency\x18\x04 \x01(\v2\x1a.portcullis.v1.ConsistencyR\vconsistency\x12\x18\n" +
-	"\acontext\x18\x05 \x01(\tR\acontext\x12$\n" +
-	"\rrelationships\x18\x06 \x03(\tR\rrelationships\"\xc4\x01\n" +
-	"\x18ExplainContextualRequest\x12\x16\n" +
-	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12,\n" +
-	"\x04item\x18\x02 \x01(\v2\x18.portcullis.v1.CheckItemR\x04item\x12<\n" +
-	"\vconsistency\x18\x03 \x01(\v2\x1a.portcullis.v1.ConsistencyR\vconsistency\x12$\n" +
-	"\rrelationships\x18\x04 \x03(\tR\rrelationships\"\xd3\x02\n" +
-	" LookupResourcesContextualRequest\x12\x16\n" +
-	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x18\n" +
-	"\asubject\x18\x02 \x01(\tR\asubject\x12\x1e\n" +
-	"\n" +
-	"permission\x18\x03 \x01(\tR\n" +
-	"permission\x12#\n" +
-	"\rresource_type\x18\x04 \x01(\tR\fresourceType\x12<\n" +
-	"\vconsistency\x18\x05 \x01(\v2\x1a.portcullis.v1.ConsistencyR\vconsistency\x12\x18\n" +
-	"\acontext\x18\x06 \x01(\tR\acontext\x12\x1b\n" +
-	"\tpage_size\x18\a \x01(\rR\bpageSize\x12\x1d\n" +
-	"\n" +
-	"page_token\x18\b \x01(\tR\tpageToken\x12$\n" +
-	"\rrelationships\x18\t \x03(\tR\rrelationships\"\xd2\x02\n" +
-	"\x1fLookupSubjectsContextualRequest\x12\x16\n" +
-	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1e\n" +
-	"\n" +
-	"permission\x18\x02 \x01(\tR\n" +
-	"permission\x12\x1a\n" +
-	"\bresource\x18\x03 \x01(\tR\bresource\x12!\n" +
-	"\fsubject_type\x18\x04 \x01(\tR\vsubjectType\x12<\n" +
-	"\vconsistency\x18\x05 \x01(\v2\x1a.portcullis.v1.ConsistencyR\vconsistency\x12\x18\n" +
-	"\acontext\x18\x06 \x01(\tR\acontext\x12\x1b\n" +
-	"\tpage_size\x18\a \x01(\rR\bpageSize\x12\x1d\n" +
-	"\n" +
-	"page_token\x18\b \x01(\tR\tpageToken\x12$\n" +
-	"\rrelationships\x18\t \x03(\tR\rrelationships2\xd4\x05\n" +
+	"\rrelationships\x18\x04 \x03(\tR\rrelationships2\xec\x01\n" +
 	"\x17ContextualAuthorization\x12`\n" +
 	"\x0fCheckContextual\x12%.portcullis.v1.CheckContextualRequest\x1a\x1c.portcullis.v1.CheckResponse\"\b\xb8\xf0\"\x01\xc0\xf0\"\x01\x12o\n" +
-	"\x14BatchCheckContextual\x12*.portcullis.v1.BatchCheckContextualRequest\x1a!.portcullis.v1.BatchCheckResponse\"\b\xb8\xf0\"\x01\xc0\xf0\"\x01\x12\x84\x01\n" +
-	"\x1bLookupPermissionsContextual\x121.portcullis.v1.LookupPermissionsContextualRequest\x1a(.portcullis.v1.LookupPermissionsResponse\"\b\xb8\xf0\"\x01\xc0\xf0\"\x01\x12f\n" +
-	"\x11ExplainContextual\x12'.portcullis.v1.ExplainContextualRequest\x1a\x1e.portcullis.v1.ExplainResponse\"\b\xb8\xf0\"\x01\xc0\xf0\"\x01\x12|\n" +
-	"\x19LookupResourcesContextual\x12/.portcullis.v1.LookupResourcesContextualRequest\x1a&.portcullis.v1.LookupResourcesResponse\"\x04\xb8\xf0\"\x010\x01\x12y\n" +
-	"\x18LookupSubjectsContextual\x12..portcullis.v1.LookupSubjectsContextualRequest\x1a%.portcullis.v1.LookupSubjectsResponse\"\x04\xb8\xf0\"\x010\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"\x14BatchCheckContextual\x12*.portcullis.v1.BatchCheckContextualRequest\x1a!.portcullis.v1.BatchCheckResponse\"\b\xb8\xf0\"\x01\xc0\xf0\"\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_contextual_proto_rawDescOnce sync.Once
@@ -640,50 +198,29 @@ func file_portcullis_v1_contextual_proto_rawDescGZIP() []byte {
 	return file_portcullis_v1_contextual_proto_rawDescData
 }
 
-var file_portcullis_v1_contextual_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_portcullis_v1_contextual_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
 var file_portcullis_v1_contextual_proto_goTypes = []any{
-	(*CheckContextualRequest)(nil),             // 0: portcullis.v1.CheckContextualRequest
-	(*BatchCheckContextualRequest)(nil),        // 1: portcullis.v1.BatchCheckContextualRequest
-	(*LookupPermissionsContextualRequest)(nil), // 2: portcullis.v1.LookupPermissionsContextualRequest
-	(*ExplainContextualRequest)(nil),           // 3: portcullis.v1.ExplainContextualRequest
-	(*LookupResourcesContextualRequest)(nil),   // 4: portcullis.v1.LookupResourcesContextualRequest
-	(*LookupSubjectsContextualRequest)(nil),    // 5: portcullis.v1.LookupSubjectsContextualRequest
-	(*CheckItem)(nil),                          // 6: portcullis.v1.CheckItem
-	(*Consistency)(nil),                        // 7: portcullis.v1.Consistency
-	(*CheckResponse)(nil),                      // 8: portcullis.v1.CheckResponse
-	(*BatchCheckResponse)(nil),                 // 9: portcullis.v1.BatchCheckResponse
-	(*LookupPermissionsResponse)(nil),          // 10: portcullis.v1.LookupPermissionsResponse
-	(*ExplainResponse)(nil),                    // 11: portcullis.v1.ExplainResponse
-	(*LookupResourcesResponse)(nil),            // 12: portcullis.v1.LookupResourcesResponse
-	(*LookupSubjectsResponse)(nil),             // 13: portcullis.v1.LookupSubjectsResponse
+	(*CheckContextualRequest)(nil),      // 0: portcullis.v1.CheckContextualRequest
+	(*BatchCheckContextualRequest)(nil), // 1: portcullis.v1.BatchCheckContextualRequest
+	(*CheckItem)(nil),                   // 2: portcullis.v1.CheckItem
+	(*Consistency)(nil),                 // 3: portcullis.v1.Consistency
+	(*CheckResponse)(nil),               // 4: portcullis.v1.CheckResponse
+	(*BatchCheckResponse)(nil),          // 5: portcullis.v1.BatchCheckResponse
 }
 var file_portcullis_v1_contextual_proto_depIdxs = []int32{
-	6,  // 0: portcullis.v1.CheckContextualRequest.item:type_name -> portcullis.v1.CheckItem
-	7,  // 1: portcullis.v1.CheckContextualRequest.consistency:type_name -> portcullis.v1.Consistency
-	6,  // 2: portcullis.v1.BatchCheckContextualRequest.items:type_name -> portcullis.v1.CheckItem
-	7,  // 3: portcullis.v1.BatchCheckContextualRequest.consistency:type_name -> portcullis.v1.Consistency
-	7,  // 4: portcullis.v1.LookupPermissionsContextualRequest.consistency:type_name -> portcullis.v1.Consistency
-	6,  // 5: portcullis.v1.ExplainContextualRequest.item:type_name -> portcullis.v1.CheckItem
-	7,  // 6: portcullis.v1.ExplainContextualRequest.consistency:type_name -> portcullis.v1.Consistency
-	7,  // 7: portcullis.v1.LookupResourcesContextualRequest.consistency:type_name -> portcullis.v1.Consistency
-	7,  // 8: portcullis.v1.LookupSubjectsContextualRequest.consistency:type_name -> portcullis.v1.Consistency
-	0,  // 9: portcullis.v1.ContextualAuthorization.CheckContextual:input_type -> portcullis.v1.CheckContextualRequest
-	1,  // 10: portcullis.v1.ContextualAuthorization.BatchCheckContextual:input_type -> portcullis.v1.BatchCheckContextualRequest
-	2,  // 11: portcullis.v1.ContextualAuthorization.LookupPermissionsContextual:input_type -> portcullis.v1.LookupPermissionsContextualRequest
-	3,  // 12: portcullis.v1.ContextualAuthorization.ExplainContextual:input_type -> portcullis.v1.ExplainContextualRequest
-	4,  // 13: portcullis.v1.ContextualAuthorization.LookupResourcesContextual:input_type -> portcullis.v1.LookupResourcesContextualRequest
-	5,  // 14: portcullis.v1.ContextualAuthorization.LookupSubjectsContextual:input_type -> portcullis.v1.LookupSubjectsContextualRequest
-	8,  // 15: portcullis.v1.ContextualAuthorization.CheckContextual:output_type -> portcullis.v1.CheckResponse
-	9,  // 16: portcullis.v1.ContextualAuthorization.BatchCheckContextual:output_type -> portcullis.v1.BatchCheckResponse
-	10, // 17: portcullis.v1.ContextualAuthorization.LookupPermissionsContextual:output_type -> portcullis.v1.LookupPermissionsResponse
-	11, // 18: portcullis.v1.ContextualAuthorization.ExplainContextual:output_type -> portcullis.v1.ExplainResponse
-	12, // 19: portcullis.v1.ContextualAuthorization.LookupResourcesContextual:output_type -> portcullis.v1.LookupResourcesResponse
-	13, // 20: portcullis.v1.ContextualAuthorization.LookupSubjectsContextual:output_type -> portcullis.v1.LookupSubjectsResponse
-	15, // [15:21] is the sub-list for method output_type
-	9,  // [9:15] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	2, // 0: portcullis.v1.CheckContextualRequest.item:type_name -> portcullis.v1.CheckItem
+	3, // 1: portcullis.v1.CheckContextualRequest.consistency:type_name -> portcullis.v1.Consistency
+	2, // 2: portcullis.v1.BatchCheckContextualRequest.items:type_name -> portcullis.v1.CheckItem
+	3, // 3: portcullis.v1.BatchCheckContextualRequest.consistency:type_name -> portcullis.v1.Consistency
+	0, // 4: portcullis.v1.ContextualAuthorization.CheckContextual:input_type -> portcullis.v1.CheckContextualRequest
+	1, // 5: portcullis.v1.ContextualAuthorization.BatchCheckContextual:input_type -> portcullis.v1.BatchCheckContextualRequest
+	4, // 6: portcullis.v1.ContextualAuthorization.CheckContextual:output_type -> portcullis.v1.CheckResponse
+	5, // 7: portcullis.v1.ContextualAuthorization.BatchCheckContextual:output_type -> portcullis.v1.BatchCheckResponse
+	6, // [6:8] is the sub-list for method output_type
+	4, // [4:6] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_portcullis_v1_contextual_proto_init() }
@@ -700,7 +237,7 @@ func file_portcullis_v1_contextual_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_contextual_proto_rawDesc), len(file_portcullis_v1_contextual_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   2,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,33 +19,21 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	ContextualAuthorization_CheckContextual_FullMethodName             = "/portcullis.v1.ContextualAuthorization/CheckContextual"
-	ContextualAuthorization_BatchCheckContextual_FullMethodName        = "/portcullis.v1.ContextualAuthorization/BatchCheckContextual"
-	ContextualAuthorization_LookupPermissionsContextual_FullMethodName = "/portcullis.v1.ContextualAuthorization/LookupPermissionsContextual"
-	ContextualAuthorization_ExplainContextual_FullMethodName           = "/portcullis.v1.ContextualAuthorization/ExplainContextual"
-	ContextualAuthorization_LookupResourcesContextual_FullMethodName   = "/portcullis.v1.ContextualAuthorization/LookupResourcesContextual"
-	ContextualAuthorization_LookupSubjectsContextual_FullMethodName    = "/portcullis.v1.ContextualAuthorization/LookupSubjectsContextual"
+	ContextualAuthorization_CheckContextual_FullMethodName      = "/portcullis.v1.ContextualAuthorization/CheckContextual"
+	ContextualAuthorization_BatchCheckContextual_FullMethodName = "/portcullis.v1.ContextualAuthorization/BatchCheckContextual"
 )
 
 // ContextualAuthorizationClient is the client API for ContextualAuthorization service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Checks and looks up permissions with contextual relationships, which hold for that call only and are never stored.
+// Checks permissions with contextual relationships, which hold for that call only and are never stored.
 // Each method also requires the right `contextualize`.
 type ContextualAuthorizationClient interface {
 	// Like `Authorization.Check`, with contextual relationships.
 	CheckContextual(ctx context.Context, in *CheckContextualRequest, opts ...grpc.CallOption) (*CheckResponse, error)
 	// Like `Authorization.BatchCheck`, with contextual relationships.
 	BatchCheckContextual(ctx context.Context, in *BatchCheckContextualRequest, opts ...grpc.CallOption) (*BatchCheckResponse, error)
-	// Like `Authorization.LookupPermissions`, with contextual relationships.
-	LookupPermissionsContextual(ctx context.Context, in *LookupPermissionsContextualRequest, opts ...grpc.CallOption) (*LookupPermissionsResponse, error)
-	// Like `Authorization.Explain`, with contextual relationships.
-	ExplainContextual(ctx context.Context, in *ExplainContextualRequest, opts ...grpc.CallOption) (*ExplainResponse, error)
-	// Like `Authorization.LookupResources`, with contextual relationships.
-	LookupResourcesContextual(ctx context.Context, in *LookupResourcesContextualRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LookupResourcesResponse], error)
-	// Like `Authorization.LookupSubjects`, with contextual relationships.
-	LookupSubjectsContextual(ctx context.Context, in *LookupSubjectsContextualRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LookupSubjectsResponse], error)
 }
 
 type contextualAuthorizationClient struct {
@@ -76,83 +64,17 @@ func (c *contextualAuthorizationClient) BatchCheckContextual(ctx context.Context
 	return out, nil
 }
 
-func (c *contextualAuthorizationClient) LookupPermissionsContextual(ctx context.Context, in *LookupPermissionsContextualRequest, opts ...grpc.CallOption) (*LookupPermissionsResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(LookupPermissionsResponse)
-	err := c.cc.Invoke(ctx, ContextualAuthorization_LookupPermissionsContextual_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *contextualAuthorizationClient) ExplainContextual(ctx context.Context, in *ExplainContextualRequest, opts ...grpc.CallOption) (*ExplainResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ExplainResponse)
-	err := c.cc.Invoke(ctx, ContextualAuthorization_ExplainContextual_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *contextualAuthorizationClient) LookupResourcesContextual(ctx context.Context, in *LookupResourcesContextualRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LookupResourcesResponse], error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &ContextualAuthorization_ServiceDesc.Streams[0], ContextualAuthorization_LookupResourcesContextual_FullMethodName, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	x := &grpc.GenericClientStream[LookupResourcesContextualRequest, LookupResourcesResponse]{ClientStream: stream}
-	if err := x.ClientStream.SendMsg(in); err != nil {
-		return nil, err
-	}
-	if err := x.ClientStream.CloseSend(); err != nil {
-		return nil, err
-	}
-	return x, nil
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type ContextualAuthorization_LookupResourcesContextualClient = grpc.ServerStreamingClient[LookupResourcesResponse]
-
-func (c *contextualAuthorizationClient) LookupSubjectsContextual(ctx context.Context, in *LookupSubjectsContextualRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LookupSubjectsResponse], error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &ContextualAuthorization_ServiceDesc.Streams[1], ContextualAuthorization_LookupSubjectsContextual_FullMethodName, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	x := &grpc.GenericClientStream[LookupSubjectsContextualRequest, LookupSubjectsResponse]{ClientStream: stream}
-	if err := x.ClientStream.SendMsg(in); err != nil {
-		return nil, err
-	}
-	if err := x.ClientStream.CloseSend(); err != nil {
-		return nil, err
-	}
-	return x, nil
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type ContextualAuthorization_LookupSubjectsContextualClient = grpc.ServerStreamingClient[LookupSubjectsResponse]
-
 // ContextualAuthorizationServer is the server API for ContextualAuthorization service.
 // All implementations must embed UnimplementedContextualAuthorizationServer
 // for forward compatibility.
 //
-// Checks and looks up permissions with contextual relationships, which hold for that call only and are never stored.
+// Checks permissions with contextual relationships, which hold for that call only and are never stored.
 // Each method also requires the right `contextualize`.
 type ContextualAuthorizationServer interface {
 	// Like `Authorization.Check`, with contextual relationships.
 	CheckContextual(context.Context, *CheckContextualRequest) (*CheckResponse, error)
 	// Like `Authorization.BatchCheck`, with contextual relationships.
 	BatchCheckContextual(context.Context, *BatchCheckContextualRequest) (*BatchCheckResponse, error)
-	// Like `Authorization.LookupPermissions`, with contextual relationships.
-	LookupPermissionsContextual(context.Context, *LookupPermissionsContextualRequest) (*LookupPermissionsResponse, error)
-	// Like `Authorization.Explain`, with contextual relationships.
-	ExplainContextual(context.Context, *ExplainContextualRequest) (*ExplainResponse, error)
-	// Like `Authorization.LookupResources`, with contextual relationships.
-	LookupResourcesContextual(*LookupResourcesContextualRequest, grpc.ServerStreamingServer[LookupResourcesResponse]) error
-	// Like `Authorization.LookupSubjects`, with contextual relationships.
-	LookupSubjectsContextual(*LookupSubjectsContextualRequest, grpc.ServerStreamingServer[LookupSubjectsResponse]) error
 	mustEmbedUnimplementedContextualAuthorizationServer()
 }
 
@@ -168,18 +90,6 @@ func (UnimplementedContextualAuthorizationServer) CheckContextual(context.Contex
 }
 func (UnimplementedContextualAuthorizationServer) BatchCheckContextual(context.Context, *BatchCheckContextualRequest) (*BatchCheckResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BatchCheckContextual not implemented")
-}
-func (UnimplementedContextualAuthorizationServer) LookupPermissionsContextual(context.Context, *LookupPermissionsContextualRequest) (*LookupPermissionsResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method LookupPermissionsContextual not implemented")
-}
-func (UnimplementedContextualAuthorizationServer) ExplainContextual(context.Context, *ExplainContextualRequest) (*ExplainResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method ExplainContextual not implemented")
-}
-func (UnimplementedContextualAuthorizationServer) LookupResourcesContextual(*LookupResourcesContextualRequest, grpc.ServerStreamingServer[LookupResourcesResponse]) error {
-	return status.Error(codes.Unimplemented, "method LookupResourcesContextual not implemented")
-}
-func (UnimplementedContextualAuthorizationServer) LookupSubjectsContextual(*LookupSubjectsContextualRequest, grpc.ServerStreamingServer[LookupSubjectsResponse]) error {
-	return status.Error(codes.Unimplemented, "method LookupSubjectsContextual not implemented")
 }
 func (UnimplementedContextualAuthorizationServer) mustEmbedUnimplementedContextualAuthorizationServer() {
 }
@@ -239,64 +149,6 @@ func _ContextualAuthorization_BatchCheckContextual_Handler(srv interface{}, ctx 
 	return interceptor(ctx, in, info, handler)
 }
 
-func _ContextualAuthorization_LookupPermissionsContextual_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(LookupPermissionsContextualRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(ContextualAuthorizationServer).LookupPermissionsContextual(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: ContextualAuthorization_LookupPermissionsContextual_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(ContextualAuthorizationServer).LookupPermissionsContextual(ctx, req.(*LookupPermissionsContextualRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _ContextualAuthorization_ExplainContextual_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ExplainContextualRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(ContextualAuthorizationServer).ExplainContextual(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: ContextualAuthorization_ExplainContextual_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(ContextualAuthorizationServer).ExplainContextual(ctx, req.(*ExplainContextualRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _ContextualAuthorization_LookupResourcesContextual_Handler(srv interface{}, stream grpc.ServerStream) error {
-	m := new(LookupResourcesContextualRequest)
-	if err := stream.RecvMsg(m); err != nil {
-		return err
-	}
-	return srv.(ContextualAuthorizationServer).LookupResourcesContextual(m, &grpc.GenericServerStream[LookupResourcesContextualRequest, LookupResourcesResponse]{ServerStream: stream})
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type ContextualAuthorization_LookupResourcesContextualServer = grpc.ServerStreamingServer[LookupResourcesResponse]
-
-func _ContextualAuthorization_LookupSubjectsContextual_Handler(srv interface{}, stream grpc.ServerStream) error {
-	m := new(LookupSubjectsContextualRequest)
-	if err := stream.RecvMsg(m); err != nil {
-		return err
-	}
-	return srv.(ContextualAuthorizationServer).LookupSubjectsContextual(m, &grpc.GenericServerStream[LookupSubjectsContextualRequest, LookupSubjectsResponse]{ServerStream: stream})
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type ContextualAuthorization_LookupSubjectsContextualServer = grpc.ServerStreamingServer[LookupSubjectsResponse]
-
 // ContextualAuthorization_ServiceDesc is the grpc.ServiceDesc for ContextualAuthorization service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -312,26 +164,7 @@ var ContextualAuthorization_ServiceDesc = grpc.ServiceDesc{
 			MethodName: "BatchCheckContextual",
 			Handler:    _ContextualAuthorization_BatchCheckContextual_Handler,
 		},
-		{
-			MethodName: "LookupPermissionsContextual",
-			Handler:    _ContextualAuthorization_LookupPermissionsContextual_Handler,
-		},
-		{
-			MethodName: "ExplainContextual",
-			Handler:    _ContextualAuthorization_ExplainContextual_Handler,
-		},
 	},
-	Streams: []grpc.StreamDesc{
-		{
-			StreamName:    "LookupResourcesContextual",
-			Handler:       _ContextualAuthorization_LookupResourcesContextual_Handler,
-			ServerStreams: true,
-		},
-		{
-			StreamName:    "LookupSubjectsContextual",
-			Handler:       _ContextualAuthorization_LookupSubjectsContextual_Handler,
-			ServerStreams: true,
-		},
-	},
+	Streams:  []grpc.StreamDesc{},
 	Metadata: "portcullis/v1/contextual.proto",
 }

@@ -166,7 +166,9 @@ type CreateApiKeyRequest struct {
 	//	*CreateApiKeyRequest_Duration
 	Until isCreateApiKeyRequest_Until `protobuf_oneof:"until"`
 	// Write options, such as the reason. Do not set an idempotency key: a retry could not return the original secret.
-	Options       *WriteOptions `protobuf:"bytes,5,opt,name=options,proto3" json:"options,omitempty"`
+	Options *WriteOptions `protobuf:"bytes,5,opt,name=options,proto3" json:"options,omitempty"`
+	// The tenant of the key's calls that name none, which must exist. It neither gives nor limits permissions. Optional.
+	DefaultTenant string `protobuf:"bytes,6,opt,name=default_tenant,json=defaultTenant,proto3" json:"default_tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -247,6 +249,13 @@ func (x *CreateApiKeyRequest) GetOptions() *WriteOptions {
 	return nil
 }
 
+func (x *CreateApiKeyRequest) GetDefaultTenant() string {
+	if x != nil {
+		return x.DefaultTenant
+	}
+	return ""
+}
+
 type isCreateApiKeyRequest_Until interface {
 	isCreateApiKeyRequest_Until()
 }
@@ -265,62 +274,7 @@ func (*CreateApiKeyRequest_End) isCreateApiKeyRequest_Until() {}
 
 func (*CreateApiKeyRequest_Duration) isCreateApiKeyRequest_Until() {}
 
-// The request for `Credentials.CreateTenantApiKey`.
-type CreateTenantApiKeyRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The key to create.
-	Key *CreateApiKeyRequest `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	// The tenant of the key's calls that name none. It must exist. It neither gives nor limits permissions.
-	DefaultTenant string `protobuf:"bytes,2,opt,name=default_tenant,json=defaultTenant,proto3" json:"default_tenant,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *CreateTenantApiKeyRequest) Reset() {
-	*x = CreateTenantApiKeyRequest{}
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[2]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *CreateTenantApiKeyRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*CreateTenantApiKeyRequest) ProtoMessage() {}
-
-func (x *CreateTenantApiKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[2]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use CreateTenantApiKeyRequest.ProtoReflect.Descriptor instead.
-func (*CreateTenantApiKeyRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{2}
-}
-
-func (x *CreateTenantApiKeyRequest) GetKey() *CreateApiKeyRequest {
-	if x != nil {
-		return x.Key
-	}
-	return nil
-}
-
-func (x *CreateTenantApiKeyRequest) GetDefaultTenant() string {
-	if x != nil {
-		return x.DefaultTenant
-	}
-	return ""
-}
-
-// The response of `Credentials.CreateApiKey` and `Credentials.CreateTenantApiKey`.
+// The response of `Credentials.CreateApiKey`.
 type CreateApiKeyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The complete API key, including the secret. It is returned only once.
@@ -335,7 +289,7 @@ type CreateApiKeyResponse struct {
 
 func (x *CreateApiKeyResponse) Reset() {
 	*x = CreateApiKeyResponse{}
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[3]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -347,7 +301,7 @@ func (x *CreateApiKeyResponse) String() string {
 func (*CreateApiKeyResponse) ProtoMessage() {}
 
 func (x *CreateApiKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[3]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -360,7 +314,7 @@ func (x *CreateApiKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateApiKeyResponse.ProtoReflect.Descriptor instead.
 func (*CreateApiKeyResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{3}
+	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *CreateApiKeyResponse) GetKey() string {
@@ -399,7 +353,7 @@ type ListApiKeysRequest struct {
 
 func (x *ListApiKeysRequest) Reset() {
 	*x = ListApiKeysRequest{}
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[4]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -411,7 +365,7 @@ func (x *ListApiKeysRequest) String() string {
 func (*ListApiKeysRequest) ProtoMessage() {}
 
 func (x *ListApiKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[4]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -424,7 +378,7 @@ func (x *ListApiKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListApiKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListApiKeysRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{4}
+	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ListApiKeysRequest) GetSubject() string {
@@ -463,7 +417,7 @@ type ListApiKeysResponse struct {
 
 func (x *ListApiKeysResponse) Reset() {
 	*x = ListApiKeysResponse{}
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[5]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -475,7 +429,7 @@ func (x *ListApiKeysResponse) String() string {
 func (*ListApiKeysResponse) ProtoMessage() {}
 
 func (x *ListApiKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[5]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -488,7 +442,7 @@ func (x *ListApiKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListApiKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListApiKeysResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{5}
+	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ListApiKeysResponse) GetApiKeys() []*ApiKey {
@@ -525,7 +479,7 @@ type RotateApiKeyRequest struct {
 
 func (x *RotateApiKeyRequest) Reset() {
 	*x = RotateApiKeyRequest{}
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[6]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -537,7 +491,7 @@ func (x *RotateApiKeyRequest) String() string {
 func (*RotateApiKeyRequest) ProtoMessage() {}
 
 func (x *RotateApiKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[6]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -550,7 +504,7 @@ func (x *RotateApiKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateApiKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateApiKeyRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{6}
+	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RotateApiKeyRequest) GetId() string {
@@ -582,7 +536,7 @@ type RotateApiKeyResponse struct {
 
 func (x *RotateApiKeyResponse) Reset() {
 	*x = RotateApiKeyResponse{}
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[7]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -594,7 +548,7 @@ func (x *RotateApiKeyResponse) String() string {
 func (*RotateApiKeyResponse) ProtoMessage() {}
 
 func (x *RotateApiKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[7]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -607,7 +561,7 @@ func (x *RotateApiKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateApiKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateApiKeyResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{7}
+	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RotateApiKeyResponse) GetKey() string {
@@ -646,7 +600,7 @@ type RevokeApiKeyRequest struct {
 
 func (x *RevokeApiKeyRequest) Reset() {
 	*x = RevokeApiKeyRequest{}
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[8]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -658,7 +612,7 @@ func (x *RevokeApiKeyRequest) String() string {
 func (*RevokeApiKeyRequest) ProtoMessage() {}
 
 func (x *RevokeApiKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[8]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -671,7 +625,7 @@ func (x *RevokeApiKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeApiKeyRequest.ProtoReflect.Descriptor instead.
 func (*RevokeApiKeyRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{8}
+	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RevokeApiKeyRequest) GetId() string {
@@ -708,7 +662,7 @@ type RevokeApiKeyResponse struct {
 
 func (x *RevokeApiKeyResponse) Reset() {
 	*x = RevokeApiKeyResponse{}
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[9]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -720,7 +674,7 @@ func (x *RevokeApiKeyResponse) String() string {
 func (*RevokeApiKeyResponse) ProtoMessage() {}
 
 func (x *RevokeApiKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[9]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -733,7 +687,7 @@ func (x *RevokeApiKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeApiKeyResponse.ProtoReflect.Descriptor instead.
 func (*RevokeApiKeyResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{9}
+	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RevokeApiKeyResponse) GetSecrets() []uint32 {
@@ -765,7 +719,7 @@ type SetNotBeforeRequest struct {
 
 func (x *SetNotBeforeRequest) Reset() {
 	*x = SetNotBeforeRequest{}
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[10]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -777,7 +731,7 @@ func (x *SetNotBeforeRequest) String() string {
 func (*SetNotBeforeRequest) ProtoMessage() {}
 
 func (x *SetNotBeforeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[10]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -790,7 +744,7 @@ func (x *SetNotBeforeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNotBeforeRequest.ProtoReflect.Descriptor instead.
 func (*SetNotBeforeRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{10}
+	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SetNotBeforeRequest) GetSubject() string {
@@ -825,7 +779,7 @@ type SetNotBeforeResponse struct {
 
 func (x *SetNotBeforeResponse) Reset() {
 	*x = SetNotBeforeResponse{}
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[11]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -837,7 +791,7 @@ func (x *SetNotBeforeResponse) String() string {
 func (*SetNotBeforeResponse) ProtoMessage() {}
 
 func (x *SetNotBeforeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[11]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -850,7 +804,7 @@ func (x *SetNotBeforeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNotBeforeResponse.ProtoReflect.Descriptor instead.
 func (*SetNotBeforeResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{11}
+	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SetNotBeforeResponse) GetPosition() *Position {
@@ -871,7 +825,7 @@ type WhoAmIRequest struct {
 
 func (x *WhoAmIRequest) Reset() {
 	*x = WhoAmIRequest{}
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[12]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -883,7 +837,7 @@ func (x *WhoAmIRequest) String() string {
 func (*WhoAmIRequest) ProtoMessage() {}
 
 func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[12]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -896,7 +850,7 @@ func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIRequest.ProtoReflect.Descriptor instead.
 func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{12}
+	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *WhoAmIRequest) GetTenant() string {
@@ -921,7 +875,7 @@ type WhoAmIResponse struct {
 
 func (x *WhoAmIResponse) Reset() {
 	*x = WhoAmIResponse{}
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[13]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -933,7 +887,7 @@ func (x *WhoAmIResponse) String() string {
 func (*WhoAmIResponse) ProtoMessage() {}
 
 func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[13]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -946,7 +900,7 @@ func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIResponse.ProtoReflect.Descriptor instead.
 func (*WhoAmIResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{13}
+	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *WhoAmIResponse) GetActor() *Actor {
@@ -979,7 +933,7 @@ type GetCurrentApiKeyRequest struct {
 
 func (x *GetCurrentApiKeyRequest) Reset() {
 	*x = GetCurrentApiKeyRequest{}
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[14]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -991,7 +945,7 @@ func (x *GetCurrentApiKeyRequest) String() string {
 func (*GetCurrentApiKeyRequest) ProtoMessage() {}
 
 func (x *GetCurrentApiKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[14]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1004,7 +958,7 @@ func (x *GetCurrentApiKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCurrentApiKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetCurrentApiKeyRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{14}
+	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{13}
 }
 
 // The response of `Credentials.GetCurrentApiKey`.
@@ -1018,7 +972,7 @@ type GetCurrentApiKeyResponse struct {
 
 func (x *GetCurrentApiKeyResponse) Reset() {
 	*x = GetCurrentApiKeyResponse{}
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[15]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1030,7 +984,7 @@ func (x *GetCurrentApiKeyResponse) String() string {
 func (*GetCurrentApiKeyResponse) ProtoMessage() {}
 
 func (x *GetCurrentApiKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_credentials_proto_msgTypes[15]
+	mi := &file_portcullis_v1_credentials_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1043,7 +997,7 @@ func (x *GetCurrentApiKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCurrentApiKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetCurrentApiKeyResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{15}
+	return file_portcullis_v1_credentials_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GetCurrentApiKeyResponse) GetApiKey() *ApiKey {
@@ -1072,17 +1026,15 @@ const file_portcullis_v1_credentials_proto_rawDesc = "" +
 	"\flast_used_at\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"lastUsedAt\x12%\n" +
 	"\x0edefault_tenant\x18\n" +
-	" \x01(\tR\rdefaultTenant\"\xec\x01\n" +
+	" \x01(\tR\rdefaultTenant\"\x99\x02\n" +
 	"\x13CreateApiKeyRequest\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12.\n" +
 	"\x03end\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\x03end\x127\n" +
 	"\bduration\x18\x04 \x01(\v2\x19.google.protobuf.DurationH\x00R\bduration\x125\n" +
-	"\aoptions\x18\x05 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptionsB\a\n" +
-	"\x05until\"x\n" +
-	"\x19CreateTenantApiKeyRequest\x124\n" +
-	"\x03key\x18\x01 \x01(\v2\".portcullis.v1.CreateApiKeyRequestR\x03key\x12%\n" +
-	"\x0edefault_tenant\x18\x02 \x01(\tR\rdefaultTenant\"\x8d\x01\n" +
+	"\aoptions\x18\x05 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\x12+\n" +
+	"\x0edefault_tenant\x18\x06 \x01(\tB\x04\xb8\xf0\"\x0eR\rdefaultTenantB\a\n" +
+	"\x05until\"\x8d\x01\n" +
 	"\x14CreateApiKeyResponse\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
 	"\aapi_key\x18\x02 \x01(\v2\x15.portcullis.v1.ApiKeyR\x06apiKey\x123\n" +
@@ -1124,10 +1076,9 @@ const file_portcullis_v1_credentials_proto_rawDesc = "" +
 	"\x06rights\x18\x03 \x03(\tR\x06rights\"\x19\n" +
 	"\x17GetCurrentApiKeyRequest\"J\n" +
 	"\x18GetCurrentApiKeyResponse\x12.\n" +
-	"\aapi_key\x18\x01 \x01(\v2\x15.portcullis.v1.ApiKeyR\x06apiKey2\x88\x06\n" +
+	"\aapi_key\x18\x01 \x01(\v2\x15.portcullis.v1.ApiKeyR\x06apiKey2\x9d\x05\n" +
 	"\vCredentials\x12]\n" +
-	"\fCreateApiKey\x12\".portcullis.v1.CreateApiKeyRequest\x1a#.portcullis.v1.CreateApiKeyResponse\"\x04\xb8\xf0\"\x04\x12i\n" +
-	"\x12CreateTenantApiKey\x12(.portcullis.v1.CreateTenantApiKeyRequest\x1a#.portcullis.v1.CreateApiKeyResponse\"\x04\xb8\xf0\"\x04\x12Z\n" +
+	"\fCreateApiKey\x12\".portcullis.v1.CreateApiKeyRequest\x1a#.portcullis.v1.CreateApiKeyResponse\"\x04\xb8\xf0\"\x04\x12Z\n" +
 	"\vListApiKeys\x12!.portcullis.v1.ListApiKeysRequest\x1a\".portcullis.v1.ListApiKeysResponse\"\x04\xb8\xf0\"\x01\x12]\n" +
 	"\fRotateApiKey\x12\".portcullis.v1.RotateApiKeyRequest\x1a#.portcullis.v1.RotateApiKeyResponse\"\x04\xb8\xf0\"\x04\x12]\n" +
 	"\fRevokeApiKey\x12\".portcullis.v1.RevokeApiKeyRequest\x1a#.portcullis.v1.RevokeApiKeyResponse\"\x04\xb8\xf0\"\x03\x12]\n" +
@@ -1147,74 +1098,70 @@ func file_portcullis_v1_credentials_proto_rawDescGZIP() []byte {
 	return file_portcullis_v1_credentials_proto_rawDescData
 }
 
-var file_portcullis_v1_credentials_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_portcullis_v1_credentials_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_portcullis_v1_credentials_proto_goTypes = []any{
-	(*ApiKey)(nil),                    // 0: portcullis.v1.ApiKey
-	(*CreateApiKeyRequest)(nil),       // 1: portcullis.v1.CreateApiKeyRequest
-	(*CreateTenantApiKeyRequest)(nil), // 2: portcullis.v1.CreateTenantApiKeyRequest
-	(*CreateApiKeyResponse)(nil),      // 3: portcullis.v1.CreateApiKeyResponse
-	(*ListApiKeysRequest)(nil),        // 4: portcullis.v1.ListApiKeysRequest
-	(*ListApiKeysResponse)(nil),       // 5: portcullis.v1.ListApiKeysResponse
-	(*RotateApiKeyRequest)(nil),       // 6: portcullis.v1.RotateApiKeyRequest
-	(*RotateApiKeyResponse)(nil),      // 7: portcullis.v1.RotateApiKeyResponse
-	(*RevokeApiKeyRequest)(nil),       // 8: portcullis.v1.RevokeApiKeyRequest
-	(*RevokeApiKeyResponse)(nil),      // 9: portcullis.v1.RevokeApiKeyResponse
-	(*SetNotBeforeRequest)(nil),       // 10: portcullis.v1.SetNotBeforeRequest
-	(*SetNotBeforeResponse)(nil),      // 11: portcullis.v1.SetNotBeforeResponse
-	(*WhoAmIRequest)(nil),             // 12: portcullis.v1.WhoAmIRequest
-	(*WhoAmIResponse)(nil),            // 13: portcullis.v1.WhoAmIResponse
-	(*GetCurrentApiKeyRequest)(nil),   // 14: portcullis.v1.GetCurrentApiKeyRequest
-	(*GetCurrentApiKeyResponse)(nil),  // 15: portcullis.v1.GetCurrentApiKeyResponse
-	(*timestamppb.Timestamp)(nil),     // 16: google.protobuf.Timestamp
-	(*Actor)(nil),                     // 17: portcullis.v1.Actor
-	(*durationpb.Duration)(nil),       // 18: google.protobuf.Duration
-	(*WriteOptions)(nil),              // 19: portcullis.v1.WriteOptions
-	(*Position)(nil),                  // 20: portcullis.v1.Position
+	(*ApiKey)(nil),                   // 0: portcullis.v1.ApiKey
+	(*CreateApiKeyRequest)(nil),      // 1: portcullis.v1.CreateApiKeyRequest
+	(*CreateApiKeyResponse)(nil),     // 2: portcullis.v1.CreateApiKeyResponse
+	(*ListApiKeysRequest)(nil),       // 3: portcullis.v1.ListApiKeysRequest
+	(*ListApiKeysResponse)(nil),      // 4: portcullis.v1.ListApiKeysResponse
+	(*RotateApiKeyRequest)(nil),      // 5: portcullis.v1.RotateApiKeyRequest
+	(*RotateApiKeyResponse)(nil),     // 6: portcullis.v1.RotateApiKeyResponse
+	(*RevokeApiKeyRequest)(nil),      // 7: portcullis.v1.RevokeApiKeyRequest
+	(*RevokeApiKeyResponse)(nil),     // 8: portcullis.v1.RevokeApiKeyResponse
+	(*SetNotBeforeRequest)(nil),      // 9: portcullis.v1.SetNotBeforeRequest
+	(*SetNotBeforeResponse)(nil),     // 10: portcullis.v1.SetNotBeforeResponse
+	(*WhoAmIRequest)(nil),            // 11: portcullis.v1.WhoAmIRequest
+	(*WhoAmIResponse)(nil),           // 12: portcullis.v1.WhoAmIResponse
+	(*GetCurrentApiKeyRequest)(nil),  // 13: portcullis.v1.GetCurrentApiKeyRequest
+	(*GetCurrentApiKeyResponse)(nil), // 14: portcullis.v1.GetCurrentApiKeyResponse
+	(*timestamppb.Timestamp)(nil),    // 15: google.protobuf.Timestamp
+	(*Actor)(nil),                    // 16: portcullis.v1.Actor
+	(*durationpb.Duration)(nil),      // 17: google.protobuf.Duration
+	(*WriteOptions)(nil),             // 18: portcullis.v1.WriteOptions
+	(*Position)(nil),                 // 19: portcullis.v1.Position
 }
 var file_portcullis_v1_credentials_proto_depIdxs = []int32{
-	16, // 0: portcullis.v1.ApiKey.expires:type_name -> google.protobuf.Timestamp
-	16, // 1: portcullis.v1.ApiKey.created_at:type_name -> google.protobuf.Timestamp
-	17, // 2: portcullis.v1.ApiKey.created_by:type_name -> portcullis.v1.Actor
-	16, // 3: portcullis.v1.ApiKey.last_used_at:type_name -> google.protobuf.Timestamp
-	16, // 4: portcullis.v1.CreateApiKeyRequest.end:type_name -> google.protobuf.Timestamp
-	18, // 5: portcullis.v1.CreateApiKeyRequest.duration:type_name -> google.protobuf.Duration
-	19, // 6: portcullis.v1.CreateApiKeyRequest.options:type_name -> portcullis.v1.WriteOptions
-	1,  // 7: portcullis.v1.CreateTenantApiKeyRequest.key:type_name -> portcullis.v1.CreateApiKeyRequest
-	0,  // 8: portcullis.v1.CreateApiKeyResponse.api_key:type_name -> portcullis.v1.ApiKey
-	20, // 9: portcullis.v1.CreateApiKeyResponse.position:type_name -> portcullis.v1.Position
-	0,  // 10: portcullis.v1.ListApiKeysResponse.api_keys:type_name -> portcullis.v1.ApiKey
-	20, // 11: portcullis.v1.ListApiKeysResponse.position:type_name -> portcullis.v1.Position
-	19, // 12: portcullis.v1.RotateApiKeyRequest.options:type_name -> portcullis.v1.WriteOptions
-	0,  // 13: portcullis.v1.RotateApiKeyResponse.api_key:type_name -> portcullis.v1.ApiKey
-	20, // 14: portcullis.v1.RotateApiKeyResponse.position:type_name -> portcullis.v1.Position
-	19, // 15: portcullis.v1.RevokeApiKeyRequest.options:type_name -> portcullis.v1.WriteOptions
-	20, // 16: portcullis.v1.RevokeApiKeyResponse.position:type_name -> portcullis.v1.Position
-	16, // 17: portcullis.v1.SetNotBeforeRequest.time:type_name -> google.protobuf.Timestamp
-	19, // 18: portcullis.v1.SetNotBeforeRequest.options:type_name -> portcullis.v1.WriteOptions
-	20, // 19: portcullis.v1.SetNotBeforeResponse.position:type_name -> portcullis.v1.Position
-	17, // 20: portcullis.v1.WhoAmIResponse.actor:type_name -> portcullis.v1.Actor
-	0,  // 21: portcullis.v1.GetCurrentApiKeyResponse.api_key:type_name -> portcullis.v1.ApiKey
-	1,  // 22: portcullis.v1.Credentials.CreateApiKey:input_type -> portcullis.v1.CreateApiKeyRequest
-	2,  // 23: portcullis.v1.Credentials.CreateTenantApiKey:input_type -> portcullis.v1.CreateTenantApiKeyRequest
-	4,  // 24: portcullis.v1.Credentials.ListApiKeys:input_type -> portcullis.v1.ListApiKeysRequest
-	6,  // 25: portcullis.v1.Credentials.RotateApiKey:input_type -> portcullis.v1.RotateApiKeyRequest
-	8,  // 26: portcullis.v1.Credentials.RevokeApiKey:input_type -> portcullis.v1.RevokeApiKeyRequest
-	10, // 27: portcullis.v1.Credentials.SetNotBefore:input_type -> portcullis.v1.SetNotBeforeRequest
-	12, // 28: portcullis.v1.Credentials.WhoAmI:input_type -> portcullis.v1.WhoAmIRequest
-	14, // 29: portcullis.v1.Credentials.GetCurrentApiKey:input_type -> portcullis.v1.GetCurrentApiKeyRequest
-	3,  // 30: portcullis.v1.Credentials.CreateApiKey:output_type -> portcullis.v1.CreateApiKeyResponse
-	3,  // 31: portcullis.v1.Credentials.CreateTenantApiKey:output_type -> portcullis.v1.CreateApiKeyResponse
-	5,  // 32: portcullis.v1.Credentials.ListApiKeys:output_type -> portcullis.v1.ListApiKeysResponse
-	7,  // 33: portcullis.v1.Credentials.RotateApiKey:output_type -> portcullis.v1.RotateApiKeyResponse
-	9,  // 34: portcullis.v1.Credentials.RevokeApiKey:output_type -> portcullis.v1.RevokeApiKeyResponse
-	11, // 35: portcullis.v1.Credentials.SetNotBefore:output_type -> portcullis.v1.SetNotBeforeResponse
-	13, // 36: portcullis.v1.Credentials.WhoAmI:output_type -> portcullis.v1.WhoAmIResponse
-	15, // 37: portcullis.v1.Credentials.GetCurrentApiKey:output_type -> portcullis.v1.GetCurrentApiKeyResponse
-	30, // [30:38] is the sub-list for method output_type
-	22, // [22:30] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	15, // 0: portcullis.v1.ApiKey.expires:type_name -> google.protobuf.Timestamp
+	15, // 1: portcullis.v1.ApiKey.created_at:type_name -> google.protobuf.Timestamp
+	16, // 2: portcullis.v1.ApiKey.created_by:type_name -> portcullis.v1.Actor
+	15, // 3: portcullis.v1.ApiKey.last_used_at:type_name -> google.protobuf.Timestamp
+	15, // 4: portcullis.v1.CreateApiKeyRequest.end:type_name -> google.protobuf.Timestamp
+	17, // 5: portcullis.v1.CreateApiKeyRequest.duration:type_name -> google.protobuf.Duration
+	18, // 6: portcullis.v1.CreateApiKeyRequest.options:type_name -> portcullis.v1.WriteOptions
+	0,  // 7: portcullis.v1.CreateApiKeyResponse.api_key:type_name -> portcullis.v1.ApiKey
+	19, // 8: portcullis.v1.CreateApiKeyResponse.position:type_name -> portcullis.v1.Position
+	0,  // 9: portcullis.v1.ListApiKeysResponse.api_keys:type_name -> portcullis.v1.ApiKey
+	19, // 10: portcullis.v1.ListApiKeysResponse.position:type_name -> portcullis.v1.Position
+	18, // 11: portcullis.v1.RotateApiKeyRequest.options:type_name -> portcullis.v1.WriteOptions
+	0,  // 12: portcullis.v1.RotateApiKeyResponse.api_key:type_name -> portcullis.v1.ApiKey
+	19, // 13: portcullis.v1.RotateApiKeyResponse.position:type_name -> portcullis.v1.Position
+	18, // 14: portcullis.v1.RevokeApiKeyRequest.options:type_name -> portcullis.v1.WriteOptions
+	19, // 15: portcullis.v1.RevokeApiKeyResponse.position:type_name -> portcullis.v1.Position
+	15, // 16: portcullis.v1.SetNotBeforeRequest.time:type_name -> google.protobuf.Timestamp
+	18, // 17: portcullis.v1.SetNotBeforeRequest.options:type_name -> portcullis.v1.WriteOptions
+	19, // 18: portcullis.v1.SetNotBeforeResponse.position:type_name -> portcullis.v1.Position
+	16, // 19: portcullis.v1.WhoAmIResponse.actor:type_name -> portcullis.v1.Actor
+	0,  // 20: portcullis.v1.GetCurrentApiKeyResponse.api_key:type_name -> portcullis.v1.ApiKey
+	1,  // 21: portcullis.v1.Credentials.CreateApiKey:input_type -> portcullis.v1.CreateApiKeyRequest
+	3,  // 22: portcullis.v1.Credentials.ListApiKeys:input_type -> portcullis.v1.ListApiKeysRequest
+	5,  // 23: portcullis.v1.Credentials.RotateApiKey:input_type -> portcullis.v1.RotateApiKeyRequest
+	7,  // 24: portcullis.v1.Credentials.RevokeApiKey:input_type -> portcullis.v1.RevokeApiKeyRequest
+	9,  // 25: portcullis.v1.Credentials.SetNotBefore:input_type -> portcullis.v1.SetNotBeforeRequest
+	11, // 26: portcullis.v1.Credentials.WhoAmI:input_type -> portcullis.v1.WhoAmIRequest
+	13, // 27: portcullis.v1.Credentials.GetCurrentApiKey:input_type -> portcullis.v1.GetCurrentApiKeyRequest
+	2,  // 28: portcullis.v1.Credentials.CreateApiKey:output_type -> portcullis.v1.CreateApiKeyResponse
+	4,  // 29: portcullis.v1.Credentials.ListApiKeys:output_type -> portcullis.v1.ListApiKeysResponse
+	6,  // 30: portcullis.v1.Credentials.RotateApiKey:output_type -> portcullis.v1.RotateApiKeyResponse
+	8,  // 31: portcullis.v1.Credentials.RevokeApiKey:output_type -> portcullis.v1.RevokeApiKeyResponse
+	10, // 32: portcullis.v1.Credentials.SetNotBefore:output_type -> portcullis.v1.SetNotBeforeResponse
+	12, // 33: portcullis.v1.Credentials.WhoAmI:output_type -> portcullis.v1.WhoAmIResponse
+	14, // 34: portcullis.v1.Credentials.GetCurrentApiKey:output_type -> portcullis.v1.GetCurrentApiKeyResponse
+	28, // [28:35] is the sub-list for method output_type
+	21, // [21:28] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_portcullis_v1_credentials_proto_init() }
@@ -1234,7 +1181,7 @@ func file_portcullis_v1_credentials_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_credentials_proto_rawDesc), len(file_portcullis_v1_credentials_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   16,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,14 +19,13 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Credentials_CreateApiKey_FullMethodName       = "/portcullis.v1.Credentials/CreateApiKey"
-	Credentials_CreateTenantApiKey_FullMethodName = "/portcullis.v1.Credentials/CreateTenantApiKey"
-	Credentials_ListApiKeys_FullMethodName        = "/portcullis.v1.Credentials/ListApiKeys"
-	Credentials_RotateApiKey_FullMethodName       = "/portcullis.v1.Credentials/RotateApiKey"
-	Credentials_RevokeApiKey_FullMethodName       = "/portcullis.v1.Credentials/RevokeApiKey"
-	Credentials_SetNotBefore_FullMethodName       = "/portcullis.v1.Credentials/SetNotBefore"
-	Credentials_WhoAmI_FullMethodName             = "/portcullis.v1.Credentials/WhoAmI"
-	Credentials_GetCurrentApiKey_FullMethodName   = "/portcullis.v1.Credentials/GetCurrentApiKey"
+	Credentials_CreateApiKey_FullMethodName     = "/portcullis.v1.Credentials/CreateApiKey"
+	Credentials_ListApiKeys_FullMethodName      = "/portcullis.v1.Credentials/ListApiKeys"
+	Credentials_RotateApiKey_FullMethodName     = "/portcullis.v1.Credentials/RotateApiKey"
+	Credentials_RevokeApiKey_FullMethodName     = "/portcullis.v1.Credentials/RevokeApiKey"
+	Credentials_SetNotBefore_FullMethodName     = "/portcullis.v1.Credentials/SetNotBefore"
+	Credentials_WhoAmI_FullMethodName           = "/portcullis.v1.Credentials/WhoAmI"
+	Credentials_GetCurrentApiKey_FullMethodName = "/portcullis.v1.Credentials/GetCurrentApiKey"
 )
 
 // CredentialsClient is the client API for Credentials service.
@@ -37,8 +36,6 @@ const (
 type CredentialsClient interface {
 	// Creates an API key. The secret is returned only once and is not stored.
 	CreateApiKey(ctx context.Context, in *CreateApiKeyRequest, opts ...grpc.CallOption) (*CreateApiKeyResponse, error)
-	// Like `CreateApiKey`, for a key whose calls go to a given tenant when they name none.
-	CreateTenantApiKey(ctx context.Context, in *CreateTenantApiKeyRequest, opts ...grpc.CallOption) (*CreateApiKeyResponse, error)
 	// Lists valid API keys.
 	ListApiKeys(ctx context.Context, in *ListApiKeysRequest, opts ...grpc.CallOption) (*ListApiKeysResponse, error)
 	// Adds a second secret to an API key. Both secrets are valid until one is revoked.
@@ -65,16 +62,6 @@ func (c *credentialsClient) CreateApiKey(ctx context.Context, in *CreateApiKeyRe
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CreateApiKeyResponse)
 	err := c.cc.Invoke(ctx, Credentials_CreateApiKey_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *credentialsClient) CreateTenantApiKey(ctx context.Context, in *CreateTenantApiKeyRequest, opts ...grpc.CallOption) (*CreateApiKeyResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(CreateApiKeyResponse)
-	err := c.cc.Invoke(ctx, Credentials_CreateTenantApiKey_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -149,8 +136,6 @@ func (c *credentialsClient) GetCurrentApiKey(ctx context.Context, in *GetCurrent
 type CredentialsServer interface {
 	// Creates an API key. The secret is returned only once and is not stored.
 	CreateApiKey(context.Context, *CreateApiKeyRequest) (*CreateApiKeyResponse, error)
-	// Like `CreateApiKey`, for a key whose calls go to a given tenant when they name none.
-	CreateTenantApiKey(context.Context, *CreateTenantApiKeyRequest) (*CreateApiKeyResponse, error)
 	// Lists valid API keys.
 	ListApiKeys(context.Context, *ListApiKeysRequest) (*ListApiKeysResponse, error)
 	// Adds a second secret to an API key. Both secrets are valid until one is revoked.
@@ -175,9 +160,6 @@ type UnimplementedCredentialsServer struct{}
 
 func (UnimplementedCredentialsServer) CreateApiKey(context.Context, *CreateApiKeyRequest) (*CreateApiKeyResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CreateApiKey not implemented")
-}
-func (UnimplementedCredentialsServer) CreateTenantApiKey(context.Context, *CreateTenantApiKeyRequest) (*CreateApiKeyResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method CreateTenantApiKey not implemented")
 }
 func (UnimplementedCredentialsServer) ListApiKeys(context.Context, *ListApiKeysRequest) (*ListApiKeysResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListApiKeys not implemented")
@@ -232,24 +214,6 @@ func _Credentials_CreateApiKey_Handler(srv interface{}, ctx context.Context, dec
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(CredentialsServer).CreateApiKey(ctx, req.(*CreateApiKeyRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Credentials_CreateTenantApiKey_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(CreateTenantApiKeyRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(CredentialsServer).CreateTenantApiKey(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Credentials_CreateTenantApiKey_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CredentialsServer).CreateTenantApiKey(ctx, req.(*CreateTenantApiKeyRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -372,10 +336,6 @@ var Credentials_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CreateApiKey",
 			Handler:    _Credentials_CreateApiKey_Handler,
-		},
-		{
-			MethodName: "CreateTenantApiKey",
-			Handler:    _Credentials_CreateTenantApiKey_Handler,
 		},
 		{
 			MethodName: "ListApiKeys",

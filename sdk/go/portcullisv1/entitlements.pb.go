@@ -843,134 +843,6 @@ func (x *ListEntitlementsResponse) GetPosition() *Position {
 	return nil
 }
 
-// The request for `Entitlements.UpdateEntitlement`.
-type UpdateEntitlementRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The tenant. Defaults to `default`.
-	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// The complete new version of the entitlement.
-	Entitlement *Entitlement `protobuf:"bytes,2,opt,name=entitlement,proto3" json:"entitlement,omitempty"`
-	// Write options, such as the reason, idempotency key and preconditions.
-	Options       *WriteOptions `protobuf:"bytes,3,opt,name=options,proto3" json:"options,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *UpdateEntitlementRequest) Reset() {
-	*x = UpdateEntitlementRequest{}
-	mi := &file_portcullis_v1_entitlements_proto_msgTypes[9]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *UpdateEntitlementRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*UpdateEntitlementRequest) ProtoMessage() {}
-
-func (x *UpdateEntitlementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_entitlements_proto_msgTypes[9]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use UpdateEntitlementRequest.ProtoReflect.Descriptor instead.
-func (*UpdateEntitlementRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_entitlements_proto_rawDescGZIP(), []int{9}
-}
-
-func (x *UpdateEntitlementRequest) GetTenant() string {
-	if x != nil {
-		return x.Tenant
-	}
-	return ""
-}
-
-func (x *UpdateEntitlementRequest) GetEntitlement() *Entitlement {
-	if x != nil {
-		return x.Entitlement
-	}
-	return nil
-}
-
-func (x *UpdateEntitlementRequest) GetOptions() *WriteOptions {
-	if x != nil {
-		return x.Options
-	}
-	return nil
-}
-
-// The response of `Entitlements.UpdateEntitlement`.
-type UpdateEntitlementResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The entitlement after the change.
-	Entitlement *Entitlement `protobuf:"bytes,1,opt,name=entitlement,proto3" json:"entitlement,omitempty"`
-	// The log position of the write.
-	Position *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
-	// Human-readable warnings about the entitlement, including the settings that the update dropped.
-	Warnings      []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *UpdateEntitlementResponse) Reset() {
-	*x = UpdateEntitlementResponse{}
-	mi := &file_portcullis_v1_entitlements_proto_msgTypes[10]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *UpdateEntitlementResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*UpdateEntitlementResponse) ProtoMessage() {}
-
-func (x *UpdateEntitlementResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_entitlements_proto_msgTypes[10]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use UpdateEntitlementResponse.ProtoReflect.Descriptor instead.
-func (*UpdateEntitlementResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_entitlements_proto_rawDescGZIP(), []int{10}
-}
-
-func (x *UpdateEntitlementResponse) GetEntitlement() *Entitlement {
-	if x != nil {
-		return x.Entitlement
-	}
-	return nil
-}
-
-func (x *UpdateEntitlementResponse) GetPosition() *Position {
-	if x != nil {
-		return x.Position
-	}
-	return nil
-}
-
-func (x *UpdateEntitlementResponse) GetWarnings() []string {
-	if x != nil {
-		return x.Warnings
-	}
-	return nil
-}
-
 // The request for `Entitlements.EditEntitlement`.
 type EditEntitlementRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -979,6 +851,7 @@ type EditEntitlementRequest struct {
 	// The ID of the entitlement, and the new values. A field that is set must be named in `update_mask`.
 	Entitlement *Entitlement `protobuf:"bytes,2,opt,name=entitlement,proto3" json:"entitlement,omitempty"`
 	// The top-level fields to change, such as `max_duration`. A named field that is unset is cleared, if it is optional.
+	// `*` replaces the whole entitlement: unset fields get their defaults, except that `strict` keeps its value.
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,3,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 	// Write options, such as the reason, idempotency key and preconditions.
 	Options       *WriteOptions `protobuf:"bytes,4,opt,name=options,proto3" json:"options,omitempty"`
@@ -988,7 +861,7 @@ type EditEntitlementRequest struct {
 
 func (x *EditEntitlementRequest) Reset() {
 	*x = EditEntitlementRequest{}
-	mi := &file_portcullis_v1_entitlements_proto_msgTypes[11]
+	mi := &file_portcullis_v1_entitlements_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1000,7 +873,7 @@ func (x *EditEntitlementRequest) String() string {
 func (*EditEntitlementRequest) ProtoMessage() {}
 
 func (x *EditEntitlementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_entitlements_proto_msgTypes[11]
+	mi := &file_portcullis_v1_entitlements_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1013,7 +886,7 @@ func (x *EditEntitlementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditEntitlementRequest.ProtoReflect.Descriptor instead.
 func (*EditEntitlementRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_entitlements_proto_rawDescGZIP(), []int{11}
+	return file_portcullis_v1_entitlements_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *EditEntitlementRequest) GetTenant() string {
@@ -1051,7 +924,7 @@ type EditEntitlementResponse struct {
 	Entitlement *Entitlement `protobuf:"bytes,1,opt,name=entitlement,proto3" json:"entitlement,omitempty"`
 	// The log position of the write.
 	Position *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
-	// Human-readable warnings about the entitlement.
+	// Human-readable warnings about the entitlement, including the settings that the mask `*` dropped.
 	Warnings      []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1059,7 +932,7 @@ type EditEntitlementResponse struct {
 
 func (x *EditEntitlementResponse) Reset() {
 	*x = EditEntitlementResponse{}
-	mi := &file_portcullis_v1_entitlements_proto_msgTypes[12]
+	mi := &file_portcullis_v1_entitlements_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1071,7 +944,7 @@ func (x *EditEntitlementResponse) String() string {
 func (*EditEntitlementResponse) ProtoMessage() {}
 
 func (x *EditEntitlementResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_entitlements_proto_msgTypes[12]
+	mi := &file_portcullis_v1_entitlements_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1084,7 +957,7 @@ func (x *EditEntitlementResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditEntitlementResponse.ProtoReflect.Descriptor instead.
 func (*EditEntitlementResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_entitlements_proto_rawDescGZIP(), []int{12}
+	return file_portcullis_v1_entitlements_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *EditEntitlementResponse) GetEntitlement() *Entitlement {
@@ -1123,7 +996,7 @@ type DeleteEntitlementRequest struct {
 
 func (x *DeleteEntitlementRequest) Reset() {
 	*x = DeleteEntitlementRequest{}
-	mi := &file_portcullis_v1_entitlements_proto_msgTypes[13]
+	mi := &file_portcullis_v1_entitlements_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1135,7 +1008,7 @@ func (x *DeleteEntitlementRequest) String() string {
 func (*DeleteEntitlementRequest) ProtoMessage() {}
 
 func (x *DeleteEntitlementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_entitlements_proto_msgTypes[13]
+	mi := &file_portcullis_v1_entitlements_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1148,7 +1021,7 @@ func (x *DeleteEntitlementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteEntitlementRequest.ProtoReflect.Descriptor instead.
 func (*DeleteEntitlementRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_entitlements_proto_rawDescGZIP(), []int{13}
+	return file_portcullis_v1_entitlements_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *DeleteEntitlementRequest) GetTenant() string {
@@ -1183,7 +1056,7 @@ type DeleteEntitlementResponse struct {
 
 func (x *DeleteEntitlementResponse) Reset() {
 	*x = DeleteEntitlementResponse{}
-	mi := &file_portcullis_v1_entitlements_proto_msgTypes[14]
+	mi := &file_portcullis_v1_entitlements_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1195,7 +1068,7 @@ func (x *DeleteEntitlementResponse) String() string {
 func (*DeleteEntitlementResponse) ProtoMessage() {}
 
 func (x *DeleteEntitlementResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_entitlements_proto_msgTypes[14]
+	mi := &file_portcullis_v1_entitlements_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1208,7 +1081,7 @@ func (x *DeleteEntitlementResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteEntitlementResponse.ProtoReflect.Descriptor instead.
 func (*DeleteEntitlementResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_entitlements_proto_rawDescGZIP(), []int{14}
+	return file_portcullis_v1_entitlements_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DeleteEntitlementResponse) GetPosition() *Position {
@@ -1291,15 +1164,7 @@ const file_portcullis_v1_entitlements_proto_rawDesc = "" +
 	"\x18ListEntitlementsResponse\x12>\n" +
 	"\fentitlements\x18\x01 \x03(\v2\x1a.portcullis.v1.EntitlementR\fentitlements\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x123\n" +
-	"\bposition\x18\x03 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\xa7\x01\n" +
-	"\x18UpdateEntitlementRequest\x12\x16\n" +
-	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12<\n" +
-	"\ventitlement\x18\x02 \x01(\v2\x1a.portcullis.v1.EntitlementR\ventitlement\x125\n" +
-	"\aoptions\x18\x03 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"\xaa\x01\n" +
-	"\x19UpdateEntitlementResponse\x12<\n" +
-	"\ventitlement\x18\x01 \x01(\v2\x1a.portcullis.v1.EntitlementR\ventitlement\x123\n" +
-	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\x12\x1a\n" +
-	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\xe2\x01\n" +
+	"\bposition\x18\x03 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\xe2\x01\n" +
 	"\x16EditEntitlementRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12<\n" +
 	"\ventitlement\x18\x02 \x01(\v2\x1a.portcullis.v1.EntitlementR\ventitlement\x12;\n" +
@@ -1315,12 +1180,11 @@ const file_portcullis_v1_entitlements_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x125\n" +
 	"\aoptions\x18\x03 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"P\n" +
 	"\x19DeleteEntitlementResponse\x123\n" +
-	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\x90\x05\n" +
+	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xa2\x04\n" +
 	"\fEntitlements\x12l\n" +
 	"\x11CreateEntitlement\x12'.portcullis.v1.CreateEntitlementRequest\x1a(.portcullis.v1.CreateEntitlementResponse\"\x04\xb8\xf0\"\x02\x12c\n" +
 	"\x0eGetEntitlement\x12$.portcullis.v1.GetEntitlementRequest\x1a%.portcullis.v1.GetEntitlementResponse\"\x04\xb8\xf0\"\x01\x12i\n" +
-	"\x10ListEntitlements\x12&.portcullis.v1.ListEntitlementsRequest\x1a'.portcullis.v1.ListEntitlementsResponse\"\x04\xb8\xf0\"\x01\x12l\n" +
-	"\x11UpdateEntitlement\x12'.portcullis.v1.UpdateEntitlementRequest\x1a(.portcullis.v1.UpdateEntitlementResponse\"\x04\xb8\xf0\"\x03\x12f\n" +
+	"\x10ListEntitlements\x12&.portcullis.v1.ListEntitlementsRequest\x1a'.portcullis.v1.ListEntitlementsResponse\"\x04\xb8\xf0\"\x01\x12f\n" +
 	"\x0fEditEntitlement\x12%.portcullis.v1.EditEntitlementRequest\x1a&.portcullis.v1.EditEntitlementResponse\"\x04\xb8\xf0\"\x03\x12l\n" +
 	"\x11DeleteEntitlement\x12'.portcullis.v1.DeleteEntitlementRequest\x1a(.portcullis.v1.DeleteEntitlementResponse\"\x04\xb8\xf0\"\x03B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
@@ -1337,7 +1201,7 @@ func file_portcullis_v1_entitlements_proto_rawDescGZIP() []byte {
 }
 
 var file_portcullis_v1_entitlements_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_portcullis_v1_entitlements_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_portcullis_v1_entitlements_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_portcullis_v1_entitlements_proto_goTypes = []any{
 	(Entitlement_Narrowed)(0),         // 0: portcullis.v1.Entitlement.Narrowed
 	(*Entitlement)(nil),               // 1: portcullis.v1.Entitlement
@@ -1349,67 +1213,59 @@ var file_portcullis_v1_entitlements_proto_goTypes = []any{
 	(*GetEntitlementResponse)(nil),    // 7: portcullis.v1.GetEntitlementResponse
 	(*ListEntitlementsRequest)(nil),   // 8: portcullis.v1.ListEntitlementsRequest
 	(*ListEntitlementsResponse)(nil),  // 9: portcullis.v1.ListEntitlementsResponse
-	(*UpdateEntitlementRequest)(nil),  // 10: portcullis.v1.UpdateEntitlementRequest
-	(*UpdateEntitlementResponse)(nil), // 11: portcullis.v1.UpdateEntitlementResponse
-	(*EditEntitlementRequest)(nil),    // 12: portcullis.v1.EditEntitlementRequest
-	(*EditEntitlementResponse)(nil),   // 13: portcullis.v1.EditEntitlementResponse
-	(*DeleteEntitlementRequest)(nil),  // 14: portcullis.v1.DeleteEntitlementRequest
-	(*DeleteEntitlementResponse)(nil), // 15: portcullis.v1.DeleteEntitlementResponse
-	(*durationpb.Duration)(nil),       // 16: google.protobuf.Duration
-	(*WriteOptions)(nil),              // 17: portcullis.v1.WriteOptions
-	(*Position)(nil),                  // 18: portcullis.v1.Position
-	(*Consistency)(nil),               // 19: portcullis.v1.Consistency
-	(*fieldmaskpb.FieldMask)(nil),     // 20: google.protobuf.FieldMask
+	(*EditEntitlementRequest)(nil),    // 10: portcullis.v1.EditEntitlementRequest
+	(*EditEntitlementResponse)(nil),   // 11: portcullis.v1.EditEntitlementResponse
+	(*DeleteEntitlementRequest)(nil),  // 12: portcullis.v1.DeleteEntitlementRequest
+	(*DeleteEntitlementResponse)(nil), // 13: portcullis.v1.DeleteEntitlementResponse
+	(*durationpb.Duration)(nil),       // 14: google.protobuf.Duration
+	(*WriteOptions)(nil),              // 15: portcullis.v1.WriteOptions
+	(*Position)(nil),                  // 16: portcullis.v1.Position
+	(*Consistency)(nil),               // 17: portcullis.v1.Consistency
+	(*fieldmaskpb.FieldMask)(nil),     // 18: google.protobuf.FieldMask
 }
 var file_portcullis_v1_entitlements_proto_depIdxs = []int32{
-	16, // 0: portcullis.v1.Entitlement.min_duration:type_name -> google.protobuf.Duration
-	16, // 1: portcullis.v1.Entitlement.default_duration:type_name -> google.protobuf.Duration
-	16, // 2: portcullis.v1.Entitlement.max_duration:type_name -> google.protobuf.Duration
-	16, // 3: portcullis.v1.Entitlement.max_total:type_name -> google.protobuf.Duration
+	14, // 0: portcullis.v1.Entitlement.min_duration:type_name -> google.protobuf.Duration
+	14, // 1: portcullis.v1.Entitlement.default_duration:type_name -> google.protobuf.Duration
+	14, // 2: portcullis.v1.Entitlement.max_duration:type_name -> google.protobuf.Duration
+	14, // 3: portcullis.v1.Entitlement.max_total:type_name -> google.protobuf.Duration
 	2,  // 4: portcullis.v1.Entitlement.steps:type_name -> portcullis.v1.ReviewStep
-	16, // 5: portcullis.v1.Entitlement.request_ttl:type_name -> google.protobuf.Duration
-	16, // 6: portcullis.v1.Entitlement.cool_down:type_name -> google.protobuf.Duration
-	16, // 7: portcullis.v1.Entitlement.keep_alive:type_name -> google.protobuf.Duration
+	14, // 5: portcullis.v1.Entitlement.request_ttl:type_name -> google.protobuf.Duration
+	14, // 6: portcullis.v1.Entitlement.cool_down:type_name -> google.protobuf.Duration
+	14, // 7: portcullis.v1.Entitlement.keep_alive:type_name -> google.protobuf.Duration
 	0,  // 8: portcullis.v1.Entitlement.on_narrow:type_name -> portcullis.v1.Entitlement.Narrowed
 	3,  // 9: portcullis.v1.ReviewStep.alternatives:type_name -> portcullis.v1.ReviewAlternative
 	1,  // 10: portcullis.v1.CreateEntitlementRequest.entitlement:type_name -> portcullis.v1.Entitlement
-	17, // 11: portcullis.v1.CreateEntitlementRequest.options:type_name -> portcullis.v1.WriteOptions
+	15, // 11: portcullis.v1.CreateEntitlementRequest.options:type_name -> portcullis.v1.WriteOptions
 	1,  // 12: portcullis.v1.CreateEntitlementResponse.entitlement:type_name -> portcullis.v1.Entitlement
-	18, // 13: portcullis.v1.CreateEntitlementResponse.position:type_name -> portcullis.v1.Position
-	19, // 14: portcullis.v1.GetEntitlementRequest.consistency:type_name -> portcullis.v1.Consistency
+	16, // 13: portcullis.v1.CreateEntitlementResponse.position:type_name -> portcullis.v1.Position
+	17, // 14: portcullis.v1.GetEntitlementRequest.consistency:type_name -> portcullis.v1.Consistency
 	1,  // 15: portcullis.v1.GetEntitlementResponse.entitlement:type_name -> portcullis.v1.Entitlement
-	18, // 16: portcullis.v1.GetEntitlementResponse.position:type_name -> portcullis.v1.Position
-	19, // 17: portcullis.v1.ListEntitlementsRequest.consistency:type_name -> portcullis.v1.Consistency
+	16, // 16: portcullis.v1.GetEntitlementResponse.position:type_name -> portcullis.v1.Position
+	17, // 17: portcullis.v1.ListEntitlementsRequest.consistency:type_name -> portcullis.v1.Consistency
 	1,  // 18: portcullis.v1.ListEntitlementsResponse.entitlements:type_name -> portcullis.v1.Entitlement
-	18, // 19: portcullis.v1.ListEntitlementsResponse.position:type_name -> portcullis.v1.Position
-	1,  // 20: portcullis.v1.UpdateEntitlementRequest.entitlement:type_name -> portcullis.v1.Entitlement
-	17, // 21: portcullis.v1.UpdateEntitlementRequest.options:type_name -> portcullis.v1.WriteOptions
-	1,  // 22: portcullis.v1.UpdateEntitlementResponse.entitlement:type_name -> portcullis.v1.Entitlement
-	18, // 23: portcullis.v1.UpdateEntitlementResponse.position:type_name -> portcullis.v1.Position
-	1,  // 24: portcullis.v1.EditEntitlementRequest.entitlement:type_name -> portcullis.v1.Entitlement
-	20, // 25: portcullis.v1.EditEntitlementRequest.update_mask:type_name -> google.protobuf.FieldMask
-	17, // 26: portcullis.v1.EditEntitlementRequest.options:type_name -> portcullis.v1.WriteOptions
-	1,  // 27: portcullis.v1.EditEntitlementResponse.entitlement:type_name -> portcullis.v1.Entitlement
-	18, // 28: portcullis.v1.EditEntitlementResponse.position:type_name -> portcullis.v1.Position
-	17, // 29: portcullis.v1.DeleteEntitlementRequest.options:type_name -> portcullis.v1.WriteOptions
-	18, // 30: portcullis.v1.DeleteEntitlementResponse.position:type_name -> portcullis.v1.Position
-	4,  // 31: portcullis.v1.Entitlements.CreateEntitlement:input_type -> portcullis.v1.CreateEntitlementRequest
-	6,  // 32: portcullis.v1.Entitlements.GetEntitlement:input_type -> portcullis.v1.GetEntitlementRequest
-	8,  // 33: portcullis.v1.Entitlements.ListEntitlements:input_type -> portcullis.v1.ListEntitlementsRequest
-	10, // 34: portcullis.v1.Entitlements.UpdateEntitlement:input_type -> portcullis.v1.UpdateEntitlementRequest
-	12, // 35: portcullis.v1.Entitlements.EditEntitlement:input_type -> portcullis.v1.EditEntitlementRequest
-	14, // 36: portcullis.v1.Entitlements.DeleteEntitlement:input_type -> portcullis.v1.DeleteEntitlementRequest
-	5,  // 37: portcullis.v1.Entitlements.CreateEntitlement:output_type -> portcullis.v1.CreateEntitlementResponse
-	7,  // 38: portcullis.v1.Entitlements.GetEntitlement:output_type -> portcullis.v1.GetEntitlementResponse
-	9,  // 39: portcullis.v1.Entitlements.ListEntitlements:output_type -> portcullis.v1.ListEntitlementsResponse
-	11, // 40: portcullis.v1.Entitlements.UpdateEntitlement:output_type -> portcullis.v1.UpdateEntitlementResponse
-	13, // 41: portcullis.v1.Entitlements.EditEntitlement:output_type -> portcullis.v1.EditEntitlementResponse
-	15, // 42: portcullis.v1.Entitlements.DeleteEntitlement:output_type -> portcullis.v1.DeleteEntitlementResponse
-	37, // [37:43] is the sub-list for method output_type
-	31, // [31:37] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	16, // 19: portcullis.v1.ListEntitlementsResponse.position:type_name -> portcullis.v1.Position
+	1,  // 20: portcullis.v1.EditEntitlementRequest.entitlement:type_name -> portcullis.v1.Entitlement
+	18, // 21: portcullis.v1.EditEntitlementRequest.update_mask:type_name -> google.protobuf.FieldMask
+	15, // 22: portcullis.v1.EditEntitlementRequest.options:type_name -> portcullis.v1.WriteOptions
+	1,  // 23: portcullis.v1.EditEntitlementResponse.entitlement:type_name -> portcullis.v1.Entitlement
+	16, // 24: portcullis.v1.EditEntitlementResponse.position:type_name -> portcullis.v1.Position
+	15, // 25: portcullis.v1.DeleteEntitlementRequest.options:type_name -> portcullis.v1.WriteOptions
+	16, // 26: portcullis.v1.DeleteEntitlementResponse.position:type_name -> portcullis.v1.Position
+	4,  // 27: portcullis.v1.Entitlements.CreateEntitlement:input_type -> portcullis.v1.CreateEntitlementRequest
+	6,  // 28: portcullis.v1.Entitlements.GetEntitlement:input_type -> portcullis.v1.GetEntitlementRequest
+	8,  // 29: portcullis.v1.Entitlements.ListEntitlements:input_type -> portcullis.v1.ListEntitlementsRequest
+	10, // 30: portcullis.v1.Entitlements.EditEntitlement:input_type -> portcullis.v1.EditEntitlementRequest
+	12, // 31: portcullis.v1.Entitlements.DeleteEntitlement:input_type -> portcullis.v1.DeleteEntitlementRequest
+	5,  // 32: portcullis.v1.Entitlements.CreateEntitlement:output_type -> portcullis.v1.CreateEntitlementResponse
+	7,  // 33: portcullis.v1.Entitlements.GetEntitlement:output_type -> portcullis.v1.GetEntitlementResponse
+	9,  // 34: portcullis.v1.Entitlements.ListEntitlements:output_type -> portcullis.v1.ListEntitlementsResponse
+	11, // 35: portcullis.v1.Entitlements.EditEntitlement:output_type -> portcullis.v1.EditEntitlementResponse
+	13, // 36: portcullis.v1.Entitlements.DeleteEntitlement:output_type -> portcullis.v1.DeleteEntitlementResponse
+	32, // [32:37] is the sub-list for method output_type
+	27, // [27:32] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_portcullis_v1_entitlements_proto_init() }
@@ -1426,7 +1282,7 @@ func file_portcullis_v1_entitlements_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_entitlements_proto_rawDesc), len(file_portcullis_v1_entitlements_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   15,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

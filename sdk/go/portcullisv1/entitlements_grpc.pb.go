@@ -22,7 +22,6 @@ const (
 	Entitlements_CreateEntitlement_FullMethodName = "/portcullis.v1.Entitlements/CreateEntitlement"
 	Entitlements_GetEntitlement_FullMethodName    = "/portcullis.v1.Entitlements/GetEntitlement"
 	Entitlements_ListEntitlements_FullMethodName  = "/portcullis.v1.Entitlements/ListEntitlements"
-	Entitlements_UpdateEntitlement_FullMethodName = "/portcullis.v1.Entitlements/UpdateEntitlement"
 	Entitlements_EditEntitlement_FullMethodName   = "/portcullis.v1.Entitlements/EditEntitlement"
 	Entitlements_DeleteEntitlement_FullMethodName = "/portcullis.v1.Entitlements/DeleteEntitlement"
 )
@@ -39,8 +38,6 @@ type EntitlementsClient interface {
 	GetEntitlement(ctx context.Context, in *GetEntitlementRequest, opts ...grpc.CallOption) (*GetEntitlementResponse, error)
 	// Lists entitlements. Callers without the `read` permission see only those that they are eligible for.
 	ListEntitlements(ctx context.Context, in *ListEntitlementsRequest, opts ...grpc.CallOption) (*ListEntitlementsResponse, error)
-	// Replaces an entitlement. Pending requests are not evaluated against the new version and must be submitted again.
-	UpdateEntitlement(ctx context.Context, in *UpdateEntitlementRequest, opts ...grpc.CallOption) (*UpdateEntitlementResponse, error)
 	// Atomically changes the named fields of an entitlement and keeps the others. Pending requests must be submitted again.
 	EditEntitlement(ctx context.Context, in *EditEntitlementRequest, opts ...grpc.CallOption) (*EditEntitlementResponse, error)
 	// Deletes an entitlement, so that its role cannot be requested under it.
@@ -85,16 +82,6 @@ func (c *entitlementsClient) ListEntitlements(ctx context.Context, in *ListEntit
 	return out, nil
 }
 
-func (c *entitlementsClient) UpdateEntitlement(ctx context.Context, in *UpdateEntitlementRequest, opts ...grpc.CallOption) (*UpdateEntitlementResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(UpdateEntitlementResponse)
-	err := c.cc.Invoke(ctx, Entitlements_UpdateEntitlement_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 func (c *entitlementsClient) EditEntitlement(ctx context.Context, in *EditEntitlementRequest, opts ...grpc.CallOption) (*EditEntitlementResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(EditEntitlementResponse)
@@ -127,8 +114,6 @@ type EntitlementsServer interface {
 	GetEntitlement(context.Context, *GetEntitlementRequest) (*GetEntitlementResponse, error)
 	// Lists entitlements. Callers without the `read` permission see only those that they are eligible for.
 	ListEntitlements(context.Context, *ListEntitlementsRequest) (*ListEntitlementsResponse, error)
-	// Replaces an entitlement. Pending requests are not evaluated against the new version and must be submitted again.
-	UpdateEntitlement(context.Context, *UpdateEntitlementRequest) (*UpdateEntitlementResponse, error)
 	// Atomically changes the named fields of an entitlement and keeps the others. Pending requests must be submitted again.
 	EditEntitlement(context.Context, *EditEntitlementRequest) (*EditEntitlementResponse, error)
 	// Deletes an entitlement, so that its role cannot be requested under it.
@@ -151,9 +136,6 @@ func (UnimplementedEntitlementsServer) GetEntitlement(context.Context, *GetEntit
 }
 func (UnimplementedEntitlementsServer) ListEntitlements(context.Context, *ListEntitlementsRequest) (*ListEntitlementsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListEntitlements not implemented")
-}
-func (UnimplementedEntitlementsServer) UpdateEntitlement(context.Context, *UpdateEntitlementRequest) (*UpdateEntitlementResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method UpdateEntitlement not implemented")
 }
 func (UnimplementedEntitlementsServer) EditEntitlement(context.Context, *EditEntitlementRequest) (*EditEntitlementResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method EditEntitlement not implemented")
@@ -236,24 +218,6 @@ func _Entitlements_ListEntitlements_Handler(srv interface{}, ctx context.Context
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Entitlements_UpdateEntitlement_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(UpdateEntitlementRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(EntitlementsServer).UpdateEntitlement(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Entitlements_UpdateEntitlement_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(EntitlementsServer).UpdateEntitlement(ctx, req.(*UpdateEntitlementRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 func _Entitlements_EditEntitlement_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(EditEntitlementRequest)
 	if err := dec(in); err != nil {
@@ -308,10 +272,6 @@ var Entitlements_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListEntitlements",
 			Handler:    _Entitlements_ListEntitlements_Handler,
-		},
-		{
-			MethodName: "UpdateEntitlement",
-			Handler:    _Entitlements_UpdateEntitlement_Handler,
 		},
 		{
 			MethodName: "EditEntitlement",

@@ -473,7 +473,11 @@ type ListGrantsRequest struct {
 	// The `next_page_token` of the previous page. Empty for the first page.
 	PageToken string `protobuf:"bytes,6,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// If true, lists only standing access: grants that have not ended and did not come from an access request.
-	StandingOnly  bool `protobuf:"varint,7,opt,name=standing_only,json=standingOnly,proto3" json:"standing_only,omitempty"`
+	StandingOnly bool `protobuf:"varint,7,opt,name=standing_only,json=standingOnly,proto3" json:"standing_only,omitempty"`
+	// If true, lists only grants that have not ended and came from an access request.
+	RequestedOnly bool `protobuf:"varint,8,opt,name=requested_only,json=requestedOnly,proto3" json:"requested_only,omitempty"`
+	// If true, omits grants that have an end time. With this or `requested_only`, even an empty page may have a successor.
+	PermanentOnly bool `protobuf:"varint,9,opt,name=permanent_only,json=permanentOnly,proto3" json:"permanent_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -553,6 +557,20 @@ func (x *ListGrantsRequest) GetPageToken() string {
 func (x *ListGrantsRequest) GetStandingOnly() bool {
 	if x != nil {
 		return x.StandingOnly
+	}
+	return false
+}
+
+func (x *ListGrantsRequest) GetRequestedOnly() bool {
+	if x != nil {
+		return x.RequestedOnly
+	}
+	return false
+}
+
+func (x *ListGrantsRequest) GetPermanentOnly() bool {
+	if x != nil {
+		return x.PermanentOnly
 	}
 	return false
 }
@@ -1399,7 +1417,7 @@ const file_portcullis_v1_grants_proto_rawDesc = "" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x14\n" +
 	"\x05scope\x18\x03 \x01(\tR\x05scope\x12\x18\n" +
 	"\asession\x18\x04 \x01(\tR\asession\x12\x10\n" +
-	"\x03tag\x18\x05 \x01(\tR\x03tag\"\x9f\x02\n" +
+	"\x03tag\x18\x05 \x01(\tR\x03tag\"\xf9\x02\n" +
 	"\x11ListGrantsRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x122\n" +
 	"\x06filter\x18\x02 \x01(\v2\x1a.portcullis.v1.GrantFilterR\x06filter\x12\x1f\n" +
@@ -1409,7 +1427,9 @@ const file_portcullis_v1_grants_proto_rawDesc = "" +
 	"\tpage_size\x18\x05 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x06 \x01(\tR\tpageToken\x12#\n" +
-	"\rstanding_only\x18\a \x01(\bR\fstandingOnly\"\x9f\x01\n" +
+	"\rstanding_only\x18\a \x01(\bR\fstandingOnly\x12+\n" +
+	"\x0erequested_only\x18\b \x01(\bB\x04\xb8\xf0\"\x0eR\rrequestedOnly\x12+\n" +
+	"\x0epermanent_only\x18\t \x01(\bB\x04\xb8\xf0\"\x0eR\rpermanentOnly\"\x9f\x01\n" +
 	"\x12ListGrantsResponse\x12,\n" +
 	"\x06grants\x18\x01 \x03(\v2\x14.portcullis.v1.GrantR\x06grants\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x123\n" +

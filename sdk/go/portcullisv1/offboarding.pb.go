@@ -249,7 +249,10 @@ type OffboardSubjectRequest struct {
 	// Whether to leave the subject's API keys, tokens and certificates valid, because it stays in other tenants.
 	KeepCredentials bool `protobuf:"varint,4,opt,name=keep_credentials,json=keepCredentials,proto3" json:"keep_credentials,omitempty"`
 	// Write options. The idempotency key and the preconditions apply to the first commit, which deactivates the subject.
-	Options       *WriteOptions `protobuf:"bytes,5,opt,name=options,proto3" json:"options,omitempty"`
+	Options *WriteOptions `protobuf:"bytes,5,opt,name=options,proto3" json:"options,omitempty"`
+	// Whether to keep every link through which a ban or a later lock can reach others, such as
+	// `project:apollo#parent@org:acme`.
+	KeepLinks     bool `protobuf:"varint,6,opt,name=keep_links,json=keepLinks,proto3" json:"keep_links,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -317,6 +320,13 @@ func (x *OffboardSubjectRequest) GetOptions() *WriteOptions {
 		return x.Options
 	}
 	return nil
+}
+
+func (x *OffboardSubjectRequest) GetKeepLinks() bool {
+	if x != nil {
+		return x.KeepLinks
+	}
+	return false
 }
 
 // The response of `Offboarding.OffboardSubject`.
@@ -910,13 +920,15 @@ const file_portcullis_v1_offboarding_proto_rawDesc = "" +
 	"\x0eOffboardedItem\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x121\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1d.portcullis.v1.OffboardedKindR\x04kind\x12\x0e\n" +
-	"\x02id\x18\x03 \x01(\tR\x02id\"\xc5\x01\n" +
+	"\x02id\x18\x03 \x01(\tR\x02id\"\xea\x01\n" +
 	"\x16OffboardSubjectRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12)\n" +
 	"\x10keep_credentials\x18\x04 \x01(\bR\x0fkeepCredentials\x125\n" +
-	"\aoptions\x18\x05 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"\x9d\x02\n" +
+	"\aoptions\x18\x05 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\x12#\n" +
+	"\n" +
+	"keep_links\x18\x06 \x01(\bB\x04\xb8\xf0\"\x0eR\tkeepLinks\"\x9d\x02\n" +
 	"\x17OffboardSubjectResponse\x12?\n" +
 	"\fdeactivation\x18\x01 \x01(\v2\x1b.portcullis.v1.DeactivationR\fdeactivation\x123\n" +
 	"\x05items\x18\x02 \x03(\v2\x1d.portcullis.v1.OffboardedItemR\x05items\x12\x12\n" +
@@ -961,10 +973,9 @@ const file_portcullis_v1_offboarding_proto_rawDesc = "" +
 	"\x17OFFBOARDED_KIND_REQUEST\x10\x03\x12\x1c\n" +
 	"\x18OFFBOARDED_KIND_APPROVAL\x10\x04\x12\x1b\n" +
 	"\x17OFFBOARDED_KIND_API_KEY\x10\x05\x12\x1a\n" +
-	"\x16OFFBOARDED_KIND_TOKENS\x10\x062\x9b\x05\n" +
+	"\x16OFFBOARDED_KIND_TOKENS\x10\x062\xa7\x04\n" +
 	"\vOffboarding\x12f\n" +
-	"\x0fOffboardSubject\x12%.portcullis.v1.OffboardSubjectRequest\x1a&.portcullis.v1.OffboardSubjectResponse\"\x04\xb8\xf0\"\x03\x12r\n" +
-	"\x1bOffboardSubjectKeepingLinks\x12%.portcullis.v1.OffboardSubjectRequest\x1a&.portcullis.v1.OffboardSubjectResponse\"\x04\xb8\xf0\"\x03\x12l\n" +
+	"\x0fOffboardSubject\x12%.portcullis.v1.OffboardSubjectRequest\x1a&.portcullis.v1.OffboardSubjectResponse\"\x04\xb8\xf0\"\x03\x12l\n" +
 	"\x11DeactivateSubject\x12'.portcullis.v1.DeactivateSubjectRequest\x1a(.portcullis.v1.DeactivateSubjectResponse\"\x04\xb8\xf0\"\x03\x12l\n" +
 	"\x11ReactivateSubject\x12'.portcullis.v1.ReactivateSubjectRequest\x1a(.portcullis.v1.ReactivateSubjectResponse\"\x04\xb8\xf0\"\x02\x12f\n" +
 	"\x0fGetDeactivation\x12%.portcullis.v1.GetDeactivationRequest\x1a&.portcullis.v1.GetDeactivationResponse\"\x04\xb8\xf0\"\x01\x12l\n" +
@@ -1024,19 +1035,17 @@ var file_portcullis_v1_offboarding_proto_depIdxs = []int32{
 	1,  // 16: portcullis.v1.ListDeactivationsResponse.deactivations:type_name -> portcullis.v1.Deactivation
 	16, // 17: portcullis.v1.ListDeactivationsResponse.position:type_name -> portcullis.v1.Position
 	3,  // 18: portcullis.v1.Offboarding.OffboardSubject:input_type -> portcullis.v1.OffboardSubjectRequest
-	3,  // 19: portcullis.v1.Offboarding.OffboardSubjectKeepingLinks:input_type -> portcullis.v1.OffboardSubjectRequest
-	5,  // 20: portcullis.v1.Offboarding.DeactivateSubject:input_type -> portcullis.v1.DeactivateSubjectRequest
-	7,  // 21: portcullis.v1.Offboarding.ReactivateSubject:input_type -> portcullis.v1.ReactivateSubjectRequest
-	9,  // 22: portcullis.v1.Offboarding.GetDeactivation:input_type -> portcullis.v1.GetDeactivationRequest
-	11, // 23: portcullis.v1.Offboarding.ListDeactivations:input_type -> portcullis.v1.ListDeactivationsRequest
-	4,  // 24: portcullis.v1.Offboarding.OffboardSubject:output_type -> portcullis.v1.OffboardSubjectResponse
-	4,  // 25: portcullis.v1.Offboarding.OffboardSubjectKeepingLinks:output_type -> portcullis.v1.OffboardSubjectResponse
-	6,  // 26: portcullis.v1.Offboarding.DeactivateSubject:output_type -> portcullis.v1.DeactivateSubjectResponse
-	8,  // 27: portcullis.v1.Offboarding.ReactivateSubject:output_type -> portcullis.v1.ReactivateSubjectResponse
-	10, // 28: portcullis.v1.Offboarding.GetDeactivation:output_type -> portcullis.v1.GetDeactivationResponse
-	12, // 29: portcullis.v1.Offboarding.ListDeactivations:output_type -> portcullis.v1.ListDeactivationsResponse
-	24, // [24:30] is the sub-list for method output_type
-	18, // [18:24] is the sub-list for method input_type
+	5,  // 19: portcullis.v1.Offboarding.DeactivateSubject:input_type -> portcullis.v1.DeactivateSubjectRequest
+	7,  // 20: portcullis.v1.Offboarding.ReactivateSubject:input_type -> portcullis.v1.ReactivateSubjectRequest
+	9,  // 21: portcullis.v1.Offboarding.GetDeactivation:input_type -> portcullis.v1.GetDeactivationRequest
+	11, // 22: portcullis.v1.Offboarding.ListDeactivations:input_type -> portcullis.v1.ListDeactivationsRequest
+	4,  // 23: portcullis.v1.Offboarding.OffboardSubject:output_type -> portcullis.v1.OffboardSubjectResponse
+	6,  // 24: portcullis.v1.Offboarding.DeactivateSubject:output_type -> portcullis.v1.DeactivateSubjectResponse
+	8,  // 25: portcullis.v1.Offboarding.ReactivateSubject:output_type -> portcullis.v1.ReactivateSubjectResponse
+	10, // 26: portcullis.v1.Offboarding.GetDeactivation:output_type -> portcullis.v1.GetDeactivationResponse
+	12, // 27: portcullis.v1.Offboarding.ListDeactivations:output_type -> portcullis.v1.ListDeactivationsResponse
+	23, // [23:28] is the sub-list for method output_type
+	18, // [18:23] is the sub-list for method input_type
 	18, // [18:18] is the sub-list for extension type_name
 	18, // [18:18] is the sub-list for extension extendee
 	0,  // [0:18] is the sub-list for field type_name

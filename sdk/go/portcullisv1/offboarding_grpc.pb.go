@@ -19,12 +19,11 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Offboarding_OffboardSubject_FullMethodName             = "/portcullis.v1.Offboarding/OffboardSubject"
-	Offboarding_OffboardSubjectKeepingLinks_FullMethodName = "/portcullis.v1.Offboarding/OffboardSubjectKeepingLinks"
-	Offboarding_DeactivateSubject_FullMethodName           = "/portcullis.v1.Offboarding/DeactivateSubject"
-	Offboarding_ReactivateSubject_FullMethodName           = "/portcullis.v1.Offboarding/ReactivateSubject"
-	Offboarding_GetDeactivation_FullMethodName             = "/portcullis.v1.Offboarding/GetDeactivation"
-	Offboarding_ListDeactivations_FullMethodName           = "/portcullis.v1.Offboarding/ListDeactivations"
+	Offboarding_OffboardSubject_FullMethodName   = "/portcullis.v1.Offboarding/OffboardSubject"
+	Offboarding_DeactivateSubject_FullMethodName = "/portcullis.v1.Offboarding/DeactivateSubject"
+	Offboarding_ReactivateSubject_FullMethodName = "/portcullis.v1.Offboarding/ReactivateSubject"
+	Offboarding_GetDeactivation_FullMethodName   = "/portcullis.v1.Offboarding/GetDeactivation"
+	Offboarding_ListDeactivations_FullMethodName = "/portcullis.v1.Offboarding/ListDeactivations"
 )
 
 // OffboardingClient is the client API for Offboarding service.
@@ -37,9 +36,6 @@ type OffboardingClient interface {
 	// caller administers the cluster, the subject's API keys, tokens and certificates end too. Relationships through which a lock covers
 	// others remain. Safe to repeat.
 	OffboardSubject(ctx context.Context, in *OffboardSubjectRequest, opts ...grpc.CallOption) (*OffboardSubjectResponse, error)
-	// Like `OffboardSubject`, and keeps every link through which a ban or a later lock can reach others, such as
-	// `project:apollo#parent@org:acme`. Requires cluster version 13.
-	OffboardSubjectKeepingLinks(ctx context.Context, in *OffboardSubjectRequest, opts ...grpc.CallOption) (*OffboardSubjectResponse, error)
 	// Denies all access by a subject and deletes nothing. Once it returns, no node allows the subject anything in the tenant. An
 	// existing deactivation is returned unchanged, unless SCIM placed it: that one is replaced, so that SCIM cannot lift it.
 	DeactivateSubject(ctx context.Context, in *DeactivateSubjectRequest, opts ...grpc.CallOption) (*DeactivateSubjectResponse, error)
@@ -63,16 +59,6 @@ func (c *offboardingClient) OffboardSubject(ctx context.Context, in *OffboardSub
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(OffboardSubjectResponse)
 	err := c.cc.Invoke(ctx, Offboarding_OffboardSubject_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *offboardingClient) OffboardSubjectKeepingLinks(ctx context.Context, in *OffboardSubjectRequest, opts ...grpc.CallOption) (*OffboardSubjectResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(OffboardSubjectResponse)
-	err := c.cc.Invoke(ctx, Offboarding_OffboardSubjectKeepingLinks_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -129,9 +115,6 @@ type OffboardingServer interface {
 	// caller administers the cluster, the subject's API keys, tokens and certificates end too. Relationships through which a lock covers
 	// others remain. Safe to repeat.
 	OffboardSubject(context.Context, *OffboardSubjectRequest) (*OffboardSubjectResponse, error)
-	// Like `OffboardSubject`, and keeps every link through which a ban or a later lock can reach others, such as
-	// `project:apollo#parent@org:acme`. Requires cluster version 13.
-	OffboardSubjectKeepingLinks(context.Context, *OffboardSubjectRequest) (*OffboardSubjectResponse, error)
 	// Denies all access by a subject and deletes nothing. Once it returns, no node allows the subject anything in the tenant. An
 	// existing deactivation is returned unchanged, unless SCIM placed it: that one is replaced, so that SCIM cannot lift it.
 	DeactivateSubject(context.Context, *DeactivateSubjectRequest) (*DeactivateSubjectResponse, error)
@@ -153,9 +136,6 @@ type UnimplementedOffboardingServer struct{}
 
 func (UnimplementedOffboardingServer) OffboardSubject(context.Context, *OffboardSubjectRequest) (*OffboardSubjectResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method OffboardSubject not implemented")
-}
-func (UnimplementedOffboardingServer) OffboardSubjectKeepingLinks(context.Context, *OffboardSubjectRequest) (*OffboardSubjectResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method OffboardSubjectKeepingLinks not implemented")
 }
 func (UnimplementedOffboardingServer) DeactivateSubject(context.Context, *DeactivateSubjectRequest) (*DeactivateSubjectResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeactivateSubject not implemented")
@@ -204,24 +184,6 @@ func _Offboarding_OffboardSubject_Handler(srv interface{}, ctx context.Context, 
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(OffboardingServer).OffboardSubject(ctx, req.(*OffboardSubjectRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Offboarding_OffboardSubjectKeepingLinks_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(OffboardSubjectRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(OffboardingServer).OffboardSubjectKeepingLinks(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Offboarding_OffboardSubjectKeepingLinks_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(OffboardingServer).OffboardSubjectKeepingLinks(ctx, req.(*OffboardSubjectRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -308,10 +270,6 @@ var Offboarding_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "OffboardSubject",
 			Handler:    _Offboarding_OffboardSubject_Handler,
-		},
-		{
-			MethodName: "OffboardSubjectKeepingLinks",
-			Handler:    _Offboarding_OffboardSubjectKeepingLinks_Handler,
 		},
 		{
 			MethodName: "DeactivateSubject",

@@ -23,116 +23,6 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// The request of `ReportGrants`.
-type ReportGrantsRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The tenant. Empty means `default`.
-	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// The revision or time to report on; by default the present.
-	Consistency *Consistency `protobuf:"bytes,2,opt,name=consistency,proto3" json:"consistency,omitempty"`
-	// Selects grants that came from access requests. Otherwise the report lists grants that did not, and have no end.
-	Elevated      bool `protobuf:"varint,3,opt,name=elevated,proto3" json:"elevated,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReportGrantsRequest) Reset() {
-	*x = ReportGrantsRequest{}
-	mi := &file_portcullis_v1_reports_proto_msgTypes[0]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReportGrantsRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReportGrantsRequest) ProtoMessage() {}
-
-func (x *ReportGrantsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_reports_proto_msgTypes[0]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReportGrantsRequest.ProtoReflect.Descriptor instead.
-func (*ReportGrantsRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{0}
-}
-
-func (x *ReportGrantsRequest) GetTenant() string {
-	if x != nil {
-		return x.Tenant
-	}
-	return ""
-}
-
-func (x *ReportGrantsRequest) GetConsistency() *Consistency {
-	if x != nil {
-		return x.Consistency
-	}
-	return nil
-}
-
-func (x *ReportGrantsRequest) GetElevated() bool {
-	if x != nil {
-		return x.Elevated
-	}
-	return false
-}
-
-// A part of the result of `ReportGrants`.
-type ReportGrantsResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The grants, in the order of their ids.
-	Grants        []*Grant `protobuf:"bytes,1,rep,name=grants,proto3" json:"grants,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReportGrantsResponse) Reset() {
-	*x = ReportGrantsResponse{}
-	mi := &file_portcullis_v1_reports_proto_msgTypes[1]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReportGrantsResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReportGrantsResponse) ProtoMessage() {}
-
-func (x *ReportGrantsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_reports_proto_msgTypes[1]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReportGrantsResponse.ProtoReflect.Descriptor instead.
-func (*ReportGrantsResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{1}
-}
-
-func (x *ReportGrantsResponse) GetGrants() []*Grant {
-	if x != nil {
-		return x.Grants
-	}
-	return nil
-}
-
 // The request of `ReportUnused`.
 type ReportUnusedRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -146,7 +36,7 @@ type ReportUnusedRequest struct {
 
 func (x *ReportUnusedRequest) Reset() {
 	*x = ReportUnusedRequest{}
-	mi := &file_portcullis_v1_reports_proto_msgTypes[2]
+	mi := &file_portcullis_v1_reports_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -158,7 +48,7 @@ func (x *ReportUnusedRequest) String() string {
 func (*ReportUnusedRequest) ProtoMessage() {}
 
 func (x *ReportUnusedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_reports_proto_msgTypes[2]
+	mi := &file_portcullis_v1_reports_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -171,7 +61,7 @@ func (x *ReportUnusedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportUnusedRequest.ProtoReflect.Descriptor instead.
 func (*ReportUnusedRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{2}
+	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *ReportUnusedRequest) GetTenant() string {
@@ -201,7 +91,7 @@ type ReportOrphansRequest struct {
 
 func (x *ReportOrphansRequest) Reset() {
 	*x = ReportOrphansRequest{}
-	mi := &file_portcullis_v1_reports_proto_msgTypes[3]
+	mi := &file_portcullis_v1_reports_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -213,7 +103,7 @@ func (x *ReportOrphansRequest) String() string {
 func (*ReportOrphansRequest) ProtoMessage() {}
 
 func (x *ReportOrphansRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_reports_proto_msgTypes[3]
+	mi := &file_portcullis_v1_reports_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -226,7 +116,7 @@ func (x *ReportOrphansRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportOrphansRequest.ProtoReflect.Descriptor instead.
 func (*ReportOrphansRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{3}
+	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *ReportOrphansRequest) GetTenant() string {
@@ -254,7 +144,7 @@ type ReportFindingsResponse struct {
 
 func (x *ReportFindingsResponse) Reset() {
 	*x = ReportFindingsResponse{}
-	mi := &file_portcullis_v1_reports_proto_msgTypes[4]
+	mi := &file_portcullis_v1_reports_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -266,7 +156,7 @@ func (x *ReportFindingsResponse) String() string {
 func (*ReportFindingsResponse) ProtoMessage() {}
 
 func (x *ReportFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_reports_proto_msgTypes[4]
+	mi := &file_portcullis_v1_reports_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -279,7 +169,7 @@ func (x *ReportFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportFindingsResponse.ProtoReflect.Descriptor instead.
 func (*ReportFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{4}
+	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ReportFindingsResponse) GetFindings() []*ReportFinding {
@@ -306,7 +196,7 @@ type ReportFinding struct {
 
 func (x *ReportFinding) Reset() {
 	*x = ReportFinding{}
-	mi := &file_portcullis_v1_reports_proto_msgTypes[5]
+	mi := &file_portcullis_v1_reports_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -318,7 +208,7 @@ func (x *ReportFinding) String() string {
 func (*ReportFinding) ProtoMessage() {}
 
 func (x *ReportFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_reports_proto_msgTypes[5]
+	mi := &file_portcullis_v1_reports_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -331,7 +221,7 @@ func (x *ReportFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportFinding.ProtoReflect.Descriptor instead.
 func (*ReportFinding) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{5}
+	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ReportFinding) GetKind() string {
@@ -375,14 +265,17 @@ type ReportAccessRequest struct {
 	//
 	//	*ReportAccessRequest_Subject
 	//	*ReportAccessRequest_Resource
-	About         isReportAccessRequest_About `protobuf_oneof:"about"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	About isReportAccessRequest_About `protobuf_oneof:"about"`
+	// Whether to return `held` instead: the access of `subject` with its paths, including what locks and deactivations hold
+	// back, up to 50,000 entries. It describes the present, and is not a decision.
+	IncludeHeldBack bool `protobuf:"varint,5,opt,name=include_held_back,json=includeHeldBack,proto3" json:"include_held_back,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ReportAccessRequest) Reset() {
 	*x = ReportAccessRequest{}
-	mi := &file_portcullis_v1_reports_proto_msgTypes[6]
+	mi := &file_portcullis_v1_reports_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -394,7 +287,7 @@ func (x *ReportAccessRequest) String() string {
 func (*ReportAccessRequest) ProtoMessage() {}
 
 func (x *ReportAccessRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_reports_proto_msgTypes[6]
+	mi := &file_portcullis_v1_reports_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -407,7 +300,7 @@ func (x *ReportAccessRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAccessRequest.ProtoReflect.Descriptor instead.
 func (*ReportAccessRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{6}
+	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ReportAccessRequest) GetTenant() string {
@@ -449,6 +342,13 @@ func (x *ReportAccessRequest) GetResource() string {
 	return ""
 }
 
+func (x *ReportAccessRequest) GetIncludeHeldBack() bool {
+	if x != nil {
+		return x.IncludeHeldBack
+	}
+	return false
+}
+
 type isReportAccessRequest_About interface {
 	isReportAccessRequest_About()
 }
@@ -467,7 +367,7 @@ func (*ReportAccessRequest_Subject) isReportAccessRequest_About() {}
 
 func (*ReportAccessRequest_Resource) isReportAccessRequest_About() {}
 
-// A part of the result of `ReportAccess`, for one permission.
+// A part of the result of `ReportAccess`.
 type ReportAccessResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The permission. `*` stands for every permission that neither the schema nor a role names.
@@ -475,14 +375,16 @@ type ReportAccessResponse struct {
 	// For a subject: the resources on which it has the permission.
 	Resources []*FoundResource `protobuf:"bytes,2,rep,name=resources,proto3" json:"resources,omitempty"`
 	// For a resource: the subjects that have the permission, each with the path that grants it.
-	Subjects      []*PastSubject `protobuf:"bytes,3,rep,name=subjects,proto3" json:"subjects,omitempty"`
+	Subjects []*PastSubject `protobuf:"bytes,3,rep,name=subjects,proto3" json:"subjects,omitempty"`
+	// With `include_held_back`, the only field: the access, ordered by resource type and then by permission.
+	Held          []*HeldAccess `protobuf:"bytes,4,rep,name=held,proto3" json:"held,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReportAccessResponse) Reset() {
 	*x = ReportAccessResponse{}
-	mi := &file_portcullis_v1_reports_proto_msgTypes[7]
+	mi := &file_portcullis_v1_reports_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -494,7 +396,7 @@ func (x *ReportAccessResponse) String() string {
 func (*ReportAccessResponse) ProtoMessage() {}
 
 func (x *ReportAccessResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_reports_proto_msgTypes[7]
+	mi := &file_portcullis_v1_reports_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -507,7 +409,7 @@ func (x *ReportAccessResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAccessResponse.ProtoReflect.Descriptor instead.
 func (*ReportAccessResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{7}
+	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ReportAccessResponse) GetPermission() string {
@@ -531,103 +433,9 @@ func (x *ReportAccessResponse) GetSubjects() []*PastSubject {
 	return nil
 }
 
-// The request of `ReportHeldAccess`.
-type ReportHeldAccessRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The tenant. Empty means `default`.
-	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// The subject to report on. Required.
-	Subject       string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReportHeldAccessRequest) Reset() {
-	*x = ReportHeldAccessRequest{}
-	mi := &file_portcullis_v1_reports_proto_msgTypes[8]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReportHeldAccessRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReportHeldAccessRequest) ProtoMessage() {}
-
-func (x *ReportHeldAccessRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_reports_proto_msgTypes[8]
+func (x *ReportAccessResponse) GetHeld() []*HeldAccess {
 	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReportHeldAccessRequest.ProtoReflect.Descriptor instead.
-func (*ReportHeldAccessRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{8}
-}
-
-func (x *ReportHeldAccessRequest) GetTenant() string {
-	if x != nil {
-		return x.Tenant
-	}
-	return ""
-}
-
-func (x *ReportHeldAccessRequest) GetSubject() string {
-	if x != nil {
-		return x.Subject
-	}
-	return ""
-}
-
-// A part of the result of `ReportHeldAccess`.
-type ReportHeldAccessResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The access, ordered by resource type and then by permission.
-	Access        []*HeldAccess `protobuf:"bytes,1,rep,name=access,proto3" json:"access,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReportHeldAccessResponse) Reset() {
-	*x = ReportHeldAccessResponse{}
-	mi := &file_portcullis_v1_reports_proto_msgTypes[9]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReportHeldAccessResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReportHeldAccessResponse) ProtoMessage() {}
-
-func (x *ReportHeldAccessResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_reports_proto_msgTypes[9]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReportHeldAccessResponse.ProtoReflect.Descriptor instead.
-func (*ReportHeldAccessResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{9}
-}
-
-func (x *ReportHeldAccessResponse) GetAccess() []*HeldAccess {
-	if x != nil {
-		return x.Access
+		return x.Held
 	}
 	return nil
 }
@@ -655,7 +463,7 @@ type HeldAccess struct {
 
 func (x *HeldAccess) Reset() {
 	*x = HeldAccess{}
-	mi := &file_portcullis_v1_reports_proto_msgTypes[10]
+	mi := &file_portcullis_v1_reports_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -667,7 +475,7 @@ func (x *HeldAccess) String() string {
 func (*HeldAccess) ProtoMessage() {}
 
 func (x *HeldAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_reports_proto_msgTypes[10]
+	mi := &file_portcullis_v1_reports_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -680,7 +488,7 @@ func (x *HeldAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldAccess.ProtoReflect.Descriptor instead.
 func (*HeldAccess) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{10}
+	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *HeldAccess) GetResource() string {
@@ -732,174 +540,11 @@ func (x *HeldAccess) GetTruncated() bool {
 	return false
 }
 
-// A part of the result of `ReportPastAccess`.
-type ReportPastAccessResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The access, ordered by subject and then by time.
-	Access        []*PastAccess `protobuf:"bytes,1,rep,name=access,proto3" json:"access,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReportPastAccessResponse) Reset() {
-	*x = ReportPastAccessResponse{}
-	mi := &file_portcullis_v1_reports_proto_msgTypes[11]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReportPastAccessResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReportPastAccessResponse) ProtoMessage() {}
-
-func (x *ReportPastAccessResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_reports_proto_msgTypes[11]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReportPastAccessResponse.ProtoReflect.Descriptor instead.
-func (*ReportPastAccessResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{11}
-}
-
-func (x *ReportPastAccessResponse) GetAccess() []*PastAccess {
-	if x != nil {
-		return x.Access
-	}
-	return nil
-}
-
-// An interval in which a subject had a permission through the same grants.
-type PastAccess struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The subject, the interval and the path.
-	Interval *PastSubject `protobuf:"bytes,1,opt,name=interval,proto3" json:"interval,omitempty"`
-	// The grants on the path.
-	Grants        []*GrantSource `protobuf:"bytes,2,rep,name=grants,proto3" json:"grants,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *PastAccess) Reset() {
-	*x = PastAccess{}
-	mi := &file_portcullis_v1_reports_proto_msgTypes[12]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *PastAccess) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*PastAccess) ProtoMessage() {}
-
-func (x *PastAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_reports_proto_msgTypes[12]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use PastAccess.ProtoReflect.Descriptor instead.
-func (*PastAccess) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{12}
-}
-
-func (x *PastAccess) GetInterval() *PastSubject {
-	if x != nil {
-		return x.Interval
-	}
-	return nil
-}
-
-func (x *PastAccess) GetGrants() []*GrantSource {
-	if x != nil {
-		return x.Grants
-	}
-	return nil
-}
-
-// A grant, and where it came from.
-type GrantSource struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The grant, in its present state.
-	Grant *Grant `protobuf:"bytes,1,opt,name=grant,proto3" json:"grant,omitempty"`
-	// Its request, and then the renewals that were approved before the interval ended. Their reviews name the approvers,
-	// except that emergency access is reviewed after its use. Empty if it was granted directly.
-	Requests      []*AccessRequest `protobuf:"bytes,2,rep,name=requests,proto3" json:"requests,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *GrantSource) Reset() {
-	*x = GrantSource{}
-	mi := &file_portcullis_v1_reports_proto_msgTypes[13]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *GrantSource) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*GrantSource) ProtoMessage() {}
-
-func (x *GrantSource) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_reports_proto_msgTypes[13]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use GrantSource.ProtoReflect.Descriptor instead.
-func (*GrantSource) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{13}
-}
-
-func (x *GrantSource) GetGrant() *Grant {
-	if x != nil {
-		return x.Grant
-	}
-	return nil
-}
-
-func (x *GrantSource) GetRequests() []*AccessRequest {
-	if x != nil {
-		return x.Requests
-	}
-	return nil
-}
-
 var File_portcullis_v1_reports_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_reports_proto_rawDesc = "" +
 	"\n" +
-	"\x1bportcullis/v1/reports.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a#portcullis/v1/access_requests.proto\x1a!portcullis/v1/authorization.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"\x87\x01\n" +
-	"\x13ReportGrantsRequest\x12\x16\n" +
-	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12<\n" +
-	"\vconsistency\x18\x02 \x01(\v2\x1a.portcullis.v1.ConsistencyR\vconsistency\x12\x1a\n" +
-	"\belevated\x18\x03 \x01(\bR\belevated\"D\n" +
-	"\x14ReportGrantsResponse\x12,\n" +
-	"\x06grants\x18\x01 \x03(\v2\x14.portcullis.v1.GrantR\x06grants\"`\n" +
+	"\x1bportcullis/v1/reports.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!portcullis/v1/authorization.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"`\n" +
 	"\x13ReportUnusedRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x121\n" +
 	"\x06period\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06period\"l\n" +
@@ -913,24 +558,21 @@ const file_portcullis_v1_reports_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12<\n" +
 	"\flast_used_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"lastUsedAt\x12\x18\n" +
-	"\aproblem\x18\x04 \x01(\tR\aproblem\"\xae\x01\n" +
+	"\aproblem\x18\x04 \x01(\tR\aproblem\"\xe0\x01\n" +
 	"\x13ReportAccessRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12<\n" +
 	"\vconsistency\x18\x02 \x01(\v2\x1a.portcullis.v1.ConsistencyR\vconsistency\x12\x1a\n" +
 	"\asubject\x18\x03 \x01(\tH\x00R\asubject\x12\x1c\n" +
-	"\bresource\x18\x04 \x01(\tH\x00R\bresourceB\a\n" +
-	"\x05about\"\xaa\x01\n" +
+	"\bresource\x18\x04 \x01(\tH\x00R\bresource\x120\n" +
+	"\x11include_held_back\x18\x05 \x01(\bB\x04\xb8\xf0\"\x0eR\x0fincludeHeldBackB\a\n" +
+	"\x05about\"\xd9\x01\n" +
 	"\x14ReportAccessResponse\x12\x1e\n" +
 	"\n" +
 	"permission\x18\x01 \x01(\tR\n" +
 	"permission\x12:\n" +
 	"\tresources\x18\x02 \x03(\v2\x1c.portcullis.v1.FoundResourceR\tresources\x126\n" +
-	"\bsubjects\x18\x03 \x03(\v2\x1a.portcullis.v1.PastSubjectR\bsubjects\"K\n" +
-	"\x17ReportHeldAccessRequest\x12\x16\n" +
-	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x18\n" +
-	"\asubject\x18\x02 \x01(\tR\asubject\"M\n" +
-	"\x18ReportHeldAccessResponse\x121\n" +
-	"\x06access\x18\x01 \x03(\v2\x19.portcullis.v1.HeldAccessR\x06access\"\xd6\x01\n" +
+	"\bsubjects\x18\x03 \x03(\v2\x1a.portcullis.v1.PastSubjectR\bsubjects\x12-\n" +
+	"\x04held\x18\x04 \x03(\v2\x19.portcullis.v1.HeldAccessR\x04held\"\xd6\x01\n" +
 	"\n" +
 	"HeldAccess\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x1e\n" +
@@ -941,23 +583,11 @@ const file_portcullis_v1_reports_proto_rawDesc = "" +
 	"\flock_targets\x18\x04 \x03(\tR\vlockTargets\x12\x18\n" +
 	"\amissing\x18\x05 \x03(\tR\amissing\x12\x14\n" +
 	"\x05steps\x18\x06 \x03(\tR\x05steps\x12\x1c\n" +
-	"\ttruncated\x18\a \x01(\bR\ttruncated\"M\n" +
-	"\x18ReportPastAccessResponse\x121\n" +
-	"\x06access\x18\x01 \x03(\v2\x19.portcullis.v1.PastAccessR\x06access\"x\n" +
-	"\n" +
-	"PastAccess\x126\n" +
-	"\binterval\x18\x01 \x01(\v2\x1a.portcullis.v1.PastSubjectR\binterval\x122\n" +
-	"\x06grants\x18\x02 \x03(\v2\x1a.portcullis.v1.GrantSourceR\x06grants\"s\n" +
-	"\vGrantSource\x12*\n" +
-	"\x05grant\x18\x01 \x01(\v2\x14.portcullis.v1.GrantR\x05grant\x128\n" +
-	"\brequests\x18\x02 \x03(\v2\x1c.portcullis.v1.AccessRequestR\brequests2\xef\x04\n" +
-	"\aReports\x12_\n" +
-	"\fReportGrants\x12\".portcullis.v1.ReportGrantsRequest\x1a#.portcullis.v1.ReportGrantsResponse\"\x04\xb8\xf0\"\x010\x01\x12a\n" +
+	"\ttruncated\x18\a \x01(\bR\ttruncated2\xb2\x02\n" +
+	"\aReports\x12a\n" +
 	"\fReportUnused\x12\".portcullis.v1.ReportUnusedRequest\x1a%.portcullis.v1.ReportFindingsResponse\"\x04\xb8\xf0\"\x010\x01\x12c\n" +
 	"\rReportOrphans\x12#.portcullis.v1.ReportOrphansRequest\x1a%.portcullis.v1.ReportFindingsResponse\"\x04\xb8\xf0\"\x010\x01\x12_\n" +
-	"\fReportAccess\x12\".portcullis.v1.ReportAccessRequest\x1a#.portcullis.v1.ReportAccessResponse\"\x04\xb8\xf0\"\x010\x01\x12k\n" +
-	"\x10ReportHeldAccess\x12&.portcullis.v1.ReportHeldAccessRequest\x1a'.portcullis.v1.ReportHeldAccessResponse\"\x04\xb8\xf0\"\x010\x01\x12m\n" +
-	"\x10ReportPastAccess\x12(.portcullis.v1.LookupPastSubjectsRequest\x1a'.portcullis.v1.ReportPastAccessResponse\"\x04\xb8\xf0\"\x010\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"\fReportAccess\x12\".portcullis.v1.ReportAccessRequest\x1a#.portcullis.v1.ReportAccessResponse\"\x04\xb8\xf0\"\x010\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_reports_proto_rawDescOnce sync.Once
@@ -971,64 +601,41 @@ func file_portcullis_v1_reports_proto_rawDescGZIP() []byte {
 	return file_portcullis_v1_reports_proto_rawDescData
 }
 
-var file_portcullis_v1_reports_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_portcullis_v1_reports_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_portcullis_v1_reports_proto_goTypes = []any{
-	(*ReportGrantsRequest)(nil),       // 0: portcullis.v1.ReportGrantsRequest
-	(*ReportGrantsResponse)(nil),      // 1: portcullis.v1.ReportGrantsResponse
-	(*ReportUnusedRequest)(nil),       // 2: portcullis.v1.ReportUnusedRequest
-	(*ReportOrphansRequest)(nil),      // 3: portcullis.v1.ReportOrphansRequest
-	(*ReportFindingsResponse)(nil),    // 4: portcullis.v1.ReportFindingsResponse
-	(*ReportFinding)(nil),             // 5: portcullis.v1.ReportFinding
-	(*ReportAccessRequest)(nil),       // 6: portcullis.v1.ReportAccessRequest
-	(*ReportAccessResponse)(nil),      // 7: portcullis.v1.ReportAccessResponse
-	(*ReportHeldAccessRequest)(nil),   // 8: portcullis.v1.ReportHeldAccessRequest
-	(*ReportHeldAccessResponse)(nil),  // 9: portcullis.v1.ReportHeldAccessResponse
-	(*HeldAccess)(nil),                // 10: portcullis.v1.HeldAccess
-	(*ReportPastAccessResponse)(nil),  // 11: portcullis.v1.ReportPastAccessResponse
-	(*PastAccess)(nil),                // 12: portcullis.v1.PastAccess
-	(*GrantSource)(nil),               // 13: portcullis.v1.GrantSource
-	(*Consistency)(nil),               // 14: portcullis.v1.Consistency
-	(*Grant)(nil),                     // 15: portcullis.v1.Grant
-	(*durationpb.Duration)(nil),       // 16: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),     // 17: google.protobuf.Timestamp
-	(*FoundResource)(nil),             // 18: portcullis.v1.FoundResource
-	(*PastSubject)(nil),               // 19: portcullis.v1.PastSubject
-	(*AccessRequest)(nil),             // 20: portcullis.v1.AccessRequest
-	(*LookupPastSubjectsRequest)(nil), // 21: portcullis.v1.LookupPastSubjectsRequest
+	(*ReportUnusedRequest)(nil),    // 0: portcullis.v1.ReportUnusedRequest
+	(*ReportOrphansRequest)(nil),   // 1: portcullis.v1.ReportOrphansRequest
+	(*ReportFindingsResponse)(nil), // 2: portcullis.v1.ReportFindingsResponse
+	(*ReportFinding)(nil),          // 3: portcullis.v1.ReportFinding
+	(*ReportAccessRequest)(nil),    // 4: portcullis.v1.ReportAccessRequest
+	(*ReportAccessResponse)(nil),   // 5: portcullis.v1.ReportAccessResponse
+	(*HeldAccess)(nil),             // 6: portcullis.v1.HeldAccess
+	(*durationpb.Duration)(nil),    // 7: google.protobuf.Duration
+	(*Consistency)(nil),            // 8: portcullis.v1.Consistency
+	(*timestamppb.Timestamp)(nil),  // 9: google.protobuf.Timestamp
+	(*FoundResource)(nil),          // 10: portcullis.v1.FoundResource
+	(*PastSubject)(nil),            // 11: portcullis.v1.PastSubject
 }
 var file_portcullis_v1_reports_proto_depIdxs = []int32{
-	14, // 0: portcullis.v1.ReportGrantsRequest.consistency:type_name -> portcullis.v1.Consistency
-	15, // 1: portcullis.v1.ReportGrantsResponse.grants:type_name -> portcullis.v1.Grant
-	16, // 2: portcullis.v1.ReportUnusedRequest.period:type_name -> google.protobuf.Duration
-	14, // 3: portcullis.v1.ReportOrphansRequest.consistency:type_name -> portcullis.v1.Consistency
-	5,  // 4: portcullis.v1.ReportFindingsResponse.findings:type_name -> portcullis.v1.ReportFinding
-	17, // 5: portcullis.v1.ReportFinding.last_used_at:type_name -> google.protobuf.Timestamp
-	14, // 6: portcullis.v1.ReportAccessRequest.consistency:type_name -> portcullis.v1.Consistency
-	18, // 7: portcullis.v1.ReportAccessResponse.resources:type_name -> portcullis.v1.FoundResource
-	19, // 8: portcullis.v1.ReportAccessResponse.subjects:type_name -> portcullis.v1.PastSubject
-	10, // 9: portcullis.v1.ReportHeldAccessResponse.access:type_name -> portcullis.v1.HeldAccess
-	12, // 10: portcullis.v1.ReportPastAccessResponse.access:type_name -> portcullis.v1.PastAccess
-	19, // 11: portcullis.v1.PastAccess.interval:type_name -> portcullis.v1.PastSubject
-	13, // 12: portcullis.v1.PastAccess.grants:type_name -> portcullis.v1.GrantSource
-	15, // 13: portcullis.v1.GrantSource.grant:type_name -> portcullis.v1.Grant
-	20, // 14: portcullis.v1.GrantSource.requests:type_name -> portcullis.v1.AccessRequest
-	0,  // 15: portcullis.v1.Reports.ReportGrants:input_type -> portcullis.v1.ReportGrantsRequest
-	2,  // 16: portcullis.v1.Reports.ReportUnused:input_type -> portcullis.v1.ReportUnusedRequest
-	3,  // 17: portcullis.v1.Reports.ReportOrphans:input_type -> portcullis.v1.ReportOrphansRequest
-	6,  // 18: portcullis.v1.Reports.ReportAccess:input_type -> portcullis.v1.ReportAccessRequest
-	8,  // 19: portcullis.v1.Reports.ReportHeldAccess:input_type -> portcullis.v1.ReportHeldAccessRequest
-	21, // 20: portcullis.v1.Reports.ReportPastAccess:input_type -> portcullis.v1.LookupPastSubjectsRequest
-	1,  // 21: portcullis.v1.Reports.ReportGrants:output_type -> portcullis.v1.ReportGrantsResponse
-	4,  // 22: portcullis.v1.Reports.ReportUnused:output_type -> portcullis.v1.ReportFindingsResponse
-	4,  // 23: portcullis.v1.Reports.ReportOrphans:output_type -> portcullis.v1.ReportFindingsResponse
-	7,  // 24: portcullis.v1.Reports.ReportAccess:output_type -> portcullis.v1.ReportAccessResponse
-	9,  // 25: portcullis.v1.Reports.ReportHeldAccess:output_type -> portcullis.v1.ReportHeldAccessResponse
-	11, // 26: portcullis.v1.Reports.ReportPastAccess:output_type -> portcullis.v1.ReportPastAccessResponse
-	21, // [21:27] is the sub-list for method output_type
-	15, // [15:21] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	7,  // 0: portcullis.v1.ReportUnusedRequest.period:type_name -> google.protobuf.Duration
+	8,  // 1: portcullis.v1.ReportOrphansRequest.consistency:type_name -> portcullis.v1.Consistency
+	3,  // 2: portcullis.v1.ReportFindingsResponse.findings:type_name -> portcullis.v1.ReportFinding
+	9,  // 3: portcullis.v1.ReportFinding.last_used_at:type_name -> google.protobuf.Timestamp
+	8,  // 4: portcullis.v1.ReportAccessRequest.consistency:type_name -> portcullis.v1.Consistency
+	10, // 5: portcullis.v1.ReportAccessResponse.resources:type_name -> portcullis.v1.FoundResource
+	11, // 6: portcullis.v1.ReportAccessResponse.subjects:type_name -> portcullis.v1.PastSubject
+	6,  // 7: portcullis.v1.ReportAccessResponse.held:type_name -> portcullis.v1.HeldAccess
+	0,  // 8: portcullis.v1.Reports.ReportUnused:input_type -> portcullis.v1.ReportUnusedRequest
+	1,  // 9: portcullis.v1.Reports.ReportOrphans:input_type -> portcullis.v1.ReportOrphansRequest
+	4,  // 10: portcullis.v1.Reports.ReportAccess:input_type -> portcullis.v1.ReportAccessRequest
+	2,  // 11: portcullis.v1.Reports.ReportUnused:output_type -> portcullis.v1.ReportFindingsResponse
+	2,  // 12: portcullis.v1.Reports.ReportOrphans:output_type -> portcullis.v1.ReportFindingsResponse
+	5,  // 13: portcullis.v1.Reports.ReportAccess:output_type -> portcullis.v1.ReportAccessResponse
+	11, // [11:14] is the sub-list for method output_type
+	8,  // [8:11] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_portcullis_v1_reports_proto_init() }
@@ -1036,11 +643,10 @@ func file_portcullis_v1_reports_proto_init() {
 	if File_portcullis_v1_reports_proto != nil {
 		return
 	}
-	file_portcullis_v1_access_requests_proto_init()
 	file_portcullis_v1_authorization_proto_init()
 	file_portcullis_v1_common_proto_init()
 	file_portcullis_v1_options_proto_init()
-	file_portcullis_v1_reports_proto_msgTypes[6].OneofWrappers = []any{
+	file_portcullis_v1_reports_proto_msgTypes[4].OneofWrappers = []any{
 		(*ReportAccessRequest_Subject)(nil),
 		(*ReportAccessRequest_Resource)(nil),
 	}
@@ -1050,7 +656,7 @@ func file_portcullis_v1_reports_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_reports_proto_rawDesc), len(file_portcullis_v1_reports_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,35 +19,23 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Reports_ReportGrants_FullMethodName     = "/portcullis.v1.Reports/ReportGrants"
-	Reports_ReportUnused_FullMethodName     = "/portcullis.v1.Reports/ReportUnused"
-	Reports_ReportOrphans_FullMethodName    = "/portcullis.v1.Reports/ReportOrphans"
-	Reports_ReportAccess_FullMethodName     = "/portcullis.v1.Reports/ReportAccess"
-	Reports_ReportHeldAccess_FullMethodName = "/portcullis.v1.Reports/ReportHeldAccess"
-	Reports_ReportPastAccess_FullMethodName = "/portcullis.v1.Reports/ReportPastAccess"
+	Reports_ReportUnused_FullMethodName  = "/portcullis.v1.Reports/ReportUnused"
+	Reports_ReportOrphans_FullMethodName = "/portcullis.v1.Reports/ReportOrphans"
+	Reports_ReportAccess_FullMethodName  = "/portcullis.v1.Reports/ReportAccess"
 )
 
 // ReportsClient is the client API for Reports service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Computes reports for access governance. Each report needs the `read` permission, and all but `ReportPastAccess` read a
-// single revision.
+// Computes reports for access governance. Each report needs the `read` permission, and reads a single revision.
 type ReportsClient interface {
-	// Lists live grants: either standing ones, or those that came from access requests.
-	ReportGrants(ctx context.Context, in *ReportGrantsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReportGrantsResponse], error)
 	// Lists unused roles and entitlements or, in the tenant `system`, unused API keys.
 	ReportUnused(ctx context.Context, in *ReportUnusedRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReportFindingsResponse], error)
 	// Lists records that grant nothing or cannot be used because they refer to something missing.
 	ReportOrphans(ctx context.Context, in *ReportOrphansRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReportFindingsResponse], error)
 	// Lists all permissions of a subject, or all subjects with access to a resource. Also needs the `check` permission.
 	ReportAccess(ctx context.Context, in *ReportAccessRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReportAccessResponse], error)
-	// Lists the current access of a subject with its paths, including what locks and deactivations hold back, up to 50,000
-	// entries. It describes access, and is not a decision. Also needs the `check` permission.
-	ReportHeldAccess(ctx context.Context, in *ReportHeldAccessRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReportHeldAccessResponse], error)
-	// Like `Authorization.LookupPastSubjects`, with the grants on each path and the requests behind them, for up to 50,000
-	// intervals. Also needs the `check` permission.
-	ReportPastAccess(ctx context.Context, in *LookupPastSubjectsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReportPastAccessResponse], error)
 }
 
 type reportsClient struct {
@@ -58,28 +46,9 @@ func NewReportsClient(cc grpc.ClientConnInterface) ReportsClient {
 	return &reportsClient{cc}
 }
 
-func (c *reportsClient) ReportGrants(ctx context.Context, in *ReportGrantsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReportGrantsResponse], error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Reports_ServiceDesc.Streams[0], Reports_ReportGrants_FullMethodName, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	x := &grpc.GenericClientStream[ReportGrantsRequest, ReportGrantsResponse]{ClientStream: stream}
-	if err := x.ClientStream.SendMsg(in); err != nil {
-		return nil, err
-	}
-	if err := x.ClientStream.CloseSend(); err != nil {
-		return nil, err
-	}
-	return x, nil
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Reports_ReportGrantsClient = grpc.ServerStreamingClient[ReportGrantsResponse]
-
 func (c *reportsClient) ReportUnused(ctx context.Context, in *ReportUnusedRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReportFindingsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Reports_ServiceDesc.Streams[1], Reports_ReportUnused_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Reports_ServiceDesc.Streams[0], Reports_ReportUnused_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -98,7 +67,7 @@ type Reports_ReportUnusedClient = grpc.ServerStreamingClient[ReportFindingsRespo
 
 func (c *reportsClient) ReportOrphans(ctx context.Context, in *ReportOrphansRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReportFindingsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Reports_ServiceDesc.Streams[2], Reports_ReportOrphans_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Reports_ServiceDesc.Streams[1], Reports_ReportOrphans_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -117,7 +86,7 @@ type Reports_ReportOrphansClient = grpc.ServerStreamingClient[ReportFindingsResp
 
 func (c *reportsClient) ReportAccess(ctx context.Context, in *ReportAccessRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReportAccessResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Reports_ServiceDesc.Streams[3], Reports_ReportAccess_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Reports_ServiceDesc.Streams[2], Reports_ReportAccess_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -134,65 +103,18 @@ func (c *reportsClient) ReportAccess(ctx context.Context, in *ReportAccessReques
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Reports_ReportAccessClient = grpc.ServerStreamingClient[ReportAccessResponse]
 
-func (c *reportsClient) ReportHeldAccess(ctx context.Context, in *ReportHeldAccessRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReportHeldAccessResponse], error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Reports_ServiceDesc.Streams[4], Reports_ReportHeldAccess_FullMethodName, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	x := &grpc.GenericClientStream[ReportHeldAccessRequest, ReportHeldAccessResponse]{ClientStream: stream}
-	if err := x.ClientStream.SendMsg(in); err != nil {
-		return nil, err
-	}
-	if err := x.ClientStream.CloseSend(); err != nil {
-		return nil, err
-	}
-	return x, nil
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Reports_ReportHeldAccessClient = grpc.ServerStreamingClient[ReportHeldAccessResponse]
-
-func (c *reportsClient) ReportPastAccess(ctx context.Context, in *LookupPastSubjectsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReportPastAccessResponse], error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Reports_ServiceDesc.Streams[5], Reports_ReportPastAccess_FullMethodName, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	x := &grpc.GenericClientStream[LookupPastSubjectsRequest, ReportPastAccessResponse]{ClientStream: stream}
-	if err := x.ClientStream.SendMsg(in); err != nil {
-		return nil, err
-	}
-	if err := x.ClientStream.CloseSend(); err != nil {
-		return nil, err
-	}
-	return x, nil
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Reports_ReportPastAccessClient = grpc.ServerStreamingClient[ReportPastAccessResponse]
-
 // ReportsServer is the server API for Reports service.
 // All implementations must embed UnimplementedReportsServer
 // for forward compatibility.
 //
-// Computes reports for access governance. Each report needs the `read` permission, and all but `ReportPastAccess` read a
-// single revision.
+// Computes reports for access governance. Each report needs the `read` permission, and reads a single revision.
 type ReportsServer interface {
-	// Lists live grants: either standing ones, or those that came from access requests.
-	ReportGrants(*ReportGrantsRequest, grpc.ServerStreamingServer[ReportGrantsResponse]) error
 	// Lists unused roles and entitlements or, in the tenant `system`, unused API keys.
 	ReportUnused(*ReportUnusedRequest, grpc.ServerStreamingServer[ReportFindingsResponse]) error
 	// Lists records that grant nothing or cannot be used because they refer to something missing.
 	ReportOrphans(*ReportOrphansRequest, grpc.ServerStreamingServer[ReportFindingsResponse]) error
 	// Lists all permissions of a subject, or all subjects with access to a resource. Also needs the `check` permission.
 	ReportAccess(*ReportAccessRequest, grpc.ServerStreamingServer[ReportAccessResponse]) error
-	// Lists the current access of a subject with its paths, including what locks and deactivations hold back, up to 50,000
-	// entries. It describes access, and is not a decision. Also needs the `check` permission.
-	ReportHeldAccess(*ReportHeldAccessRequest, grpc.ServerStreamingServer[ReportHeldAccessResponse]) error
-	// Like `Authorization.LookupPastSubjects`, with the grants on each path and the requests behind them, for up to 50,000
-	// intervals. Also needs the `check` permission.
-	ReportPastAccess(*LookupPastSubjectsRequest, grpc.ServerStreamingServer[ReportPastAccessResponse]) error
 	mustEmbedUnimplementedReportsServer()
 }
 
@@ -203,9 +125,6 @@ type ReportsServer interface {
 // pointer dereference when methods are called.
 type UnimplementedReportsServer struct{}
 
-func (UnimplementedReportsServer) ReportGrants(*ReportGrantsRequest, grpc.ServerStreamingServer[ReportGrantsResponse]) error {
-	return status.Error(codes.Unimplemented, "method ReportGrants not implemented")
-}
 func (UnimplementedReportsServer) ReportUnused(*ReportUnusedRequest, grpc.ServerStreamingServer[ReportFindingsResponse]) error {
 	return status.Error(codes.Unimplemented, "method ReportUnused not implemented")
 }
@@ -214,12 +133,6 @@ func (UnimplementedReportsServer) ReportOrphans(*ReportOrphansRequest, grpc.Serv
 }
 func (UnimplementedReportsServer) ReportAccess(*ReportAccessRequest, grpc.ServerStreamingServer[ReportAccessResponse]) error {
 	return status.Error(codes.Unimplemented, "method ReportAccess not implemented")
-}
-func (UnimplementedReportsServer) ReportHeldAccess(*ReportHeldAccessRequest, grpc.ServerStreamingServer[ReportHeldAccessResponse]) error {
-	return status.Error(codes.Unimplemented, "method ReportHeldAccess not implemented")
-}
-func (UnimplementedReportsServer) ReportPastAccess(*LookupPastSubjectsRequest, grpc.ServerStreamingServer[ReportPastAccessResponse]) error {
-	return status.Error(codes.Unimplemented, "method ReportPastAccess not implemented")
 }
 func (UnimplementedReportsServer) mustEmbedUnimplementedReportsServer() {}
 func (UnimplementedReportsServer) testEmbeddedByValue()                 {}
@@ -241,17 +154,6 @@ func RegisterReportsServer(s grpc.ServiceRegistrar, srv ReportsServer) {
 	}
 	s.RegisterService(&Reports_ServiceDesc, srv)
 }
-
-func _Reports_ReportGrants_Handler(srv interface{}, stream grpc.ServerStream) error {
-	m := new(ReportGrantsRequest)
-	if err := stream.RecvMsg(m); err != nil {
-		return err
-	}
-	return srv.(ReportsServer).ReportGrants(m, &grpc.GenericServerStream[ReportGrantsRequest, ReportGrantsResponse]{ServerStream: stream})
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Reports_ReportGrantsServer = grpc.ServerStreamingServer[ReportGrantsResponse]
 
 func _Reports_ReportUnused_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(ReportUnusedRequest)
@@ -286,28 +188,6 @@ func _Reports_ReportAccess_Handler(srv interface{}, stream grpc.ServerStream) er
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Reports_ReportAccessServer = grpc.ServerStreamingServer[ReportAccessResponse]
 
-func _Reports_ReportHeldAccess_Handler(srv interface{}, stream grpc.ServerStream) error {
-	m := new(ReportHeldAccessRequest)
-	if err := stream.RecvMsg(m); err != nil {
-		return err
-	}
-	return srv.(ReportsServer).ReportHeldAccess(m, &grpc.GenericServerStream[ReportHeldAccessRequest, ReportHeldAccessResponse]{ServerStream: stream})
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Reports_ReportHeldAccessServer = grpc.ServerStreamingServer[ReportHeldAccessResponse]
-
-func _Reports_ReportPastAccess_Handler(srv interface{}, stream grpc.ServerStream) error {
-	m := new(LookupPastSubjectsRequest)
-	if err := stream.RecvMsg(m); err != nil {
-		return err
-	}
-	return srv.(ReportsServer).ReportPastAccess(m, &grpc.GenericServerStream[LookupPastSubjectsRequest, ReportPastAccessResponse]{ServerStream: stream})
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Reports_ReportPastAccessServer = grpc.ServerStreamingServer[ReportPastAccessResponse]
-
 // Reports_ServiceDesc is the grpc.ServiceDesc for Reports service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -316,11 +196,6 @@ var Reports_ServiceDesc = grpc.ServiceDesc{
 	HandlerType: (*ReportsServer)(nil),
 	Methods:     []grpc.MethodDesc{},
 	Streams: []grpc.StreamDesc{
-		{
-			StreamName:    "ReportGrants",
-			Handler:       _Reports_ReportGrants_Handler,
-			ServerStreams: true,
-		},
 		{
 			StreamName:    "ReportUnused",
 			Handler:       _Reports_ReportUnused_Handler,
@@ -334,16 +209,6 @@ var Reports_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "ReportAccess",
 			Handler:       _Reports_ReportAccess_Handler,
-			ServerStreams: true,
-		},
-		{
-			StreamName:    "ReportHeldAccess",
-			Handler:       _Reports_ReportHeldAccess_Handler,
-			ServerStreams: true,
-		},
-		{
-			StreamName:    "ReportPastAccess",
-			Handler:       _Reports_ReportPastAccess_Handler,
 			ServerStreams: true,
 		},
 	},

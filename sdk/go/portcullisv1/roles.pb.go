@@ -424,172 +424,6 @@ func (x *ListRolesResponse) GetPosition() *Position {
 	return nil
 }
 
-// The request for `Roles.UpdateRole`.
-type UpdateRoleRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The tenant. Defaults to `default`.
-	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// The ID of the role.
-	Id string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
-	// The new list of the role's direct permissions.
-	Permissions []string `protobuf:"bytes,3,rep,name=permissions,proto3" json:"permissions,omitempty"`
-	// The new list of inherited roles.
-	Inherits []string `protobuf:"bytes,4,rep,name=inherits,proto3" json:"inherits,omitempty"`
-	// Write options, such as the reason, idempotency key and preconditions.
-	Options *WriteOptions `protobuf:"bytes,5,opt,name=options,proto3" json:"options,omitempty"`
-	// Whether the role applies only when it was requested under an entitlement. Unchanged if unset. If true, then once
-	// the call returns, no node allows access because of any other grant of the role.
-	ElevatedOnly  *bool `protobuf:"varint,6,opt,name=elevated_only,json=elevatedOnly,proto3,oneof" json:"elevated_only,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *UpdateRoleRequest) Reset() {
-	*x = UpdateRoleRequest{}
-	mi := &file_portcullis_v1_roles_proto_msgTypes[6]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *UpdateRoleRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*UpdateRoleRequest) ProtoMessage() {}
-
-func (x *UpdateRoleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_roles_proto_msgTypes[6]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use UpdateRoleRequest.ProtoReflect.Descriptor instead.
-func (*UpdateRoleRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_roles_proto_rawDescGZIP(), []int{6}
-}
-
-func (x *UpdateRoleRequest) GetTenant() string {
-	if x != nil {
-		return x.Tenant
-	}
-	return ""
-}
-
-func (x *UpdateRoleRequest) GetId() string {
-	if x != nil {
-		return x.Id
-	}
-	return ""
-}
-
-func (x *UpdateRoleRequest) GetPermissions() []string {
-	if x != nil {
-		return x.Permissions
-	}
-	return nil
-}
-
-func (x *UpdateRoleRequest) GetInherits() []string {
-	if x != nil {
-		return x.Inherits
-	}
-	return nil
-}
-
-func (x *UpdateRoleRequest) GetOptions() *WriteOptions {
-	if x != nil {
-		return x.Options
-	}
-	return nil
-}
-
-func (x *UpdateRoleRequest) GetElevatedOnly() bool {
-	if x != nil && x.ElevatedOnly != nil {
-		return *x.ElevatedOnly
-	}
-	return false
-}
-
-// The response of `Roles.UpdateRole`.
-type UpdateRoleResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The role after the change.
-	Role *Role `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`
-	// The log position of the write.
-	Position *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
-	// The number of grants that became dormant because they did not come from an access request. They are kept but give
-	// no access.
-	DormantGrants uint64 `protobuf:"varint,3,opt,name=dormant_grants,json=dormantGrants,proto3" json:"dormant_grants,omitempty"`
-	// Human-readable warnings that name the permissions and inherited roles that the update dropped.
-	Warnings      []string `protobuf:"bytes,4,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *UpdateRoleResponse) Reset() {
-	*x = UpdateRoleResponse{}
-	mi := &file_portcullis_v1_roles_proto_msgTypes[7]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *UpdateRoleResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*UpdateRoleResponse) ProtoMessage() {}
-
-func (x *UpdateRoleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_roles_proto_msgTypes[7]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use UpdateRoleResponse.ProtoReflect.Descriptor instead.
-func (*UpdateRoleResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_roles_proto_rawDescGZIP(), []int{7}
-}
-
-func (x *UpdateRoleResponse) GetRole() *Role {
-	if x != nil {
-		return x.Role
-	}
-	return nil
-}
-
-func (x *UpdateRoleResponse) GetPosition() *Position {
-	if x != nil {
-		return x.Position
-	}
-	return nil
-}
-
-func (x *UpdateRoleResponse) GetDormantGrants() uint64 {
-	if x != nil {
-		return x.DormantGrants
-	}
-	return 0
-}
-
-func (x *UpdateRoleResponse) GetWarnings() []string {
-	if x != nil {
-		return x.Warnings
-	}
-	return nil
-}
-
 // The request for `Roles.EditRole`. A list is either replaced, or has entries added and removed.
 type EditRoleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -603,7 +437,8 @@ type EditRoleRequest struct {
 	Permissions []string `protobuf:"bytes,4,rep,name=permissions,proto3" json:"permissions,omitempty"`
 	// The new list of inherited roles.
 	Inherits []string `protobuf:"bytes,5,rep,name=inherits,proto3" json:"inherits,omitempty"`
-	// Whether the role applies only when it was requested under an entitlement.
+	// Whether the role applies only when it was requested under an entitlement. If true, then once the call returns, no
+	// node allows access because of any other grant of the role.
 	ElevatedOnly bool `protobuf:"varint,6,opt,name=elevated_only,json=elevatedOnly,proto3" json:"elevated_only,omitempty"`
 	// Permissions to add.
 	AddPermissions []string `protobuf:"bytes,7,rep,name=add_permissions,json=addPermissions,proto3" json:"add_permissions,omitempty"`
@@ -621,7 +456,7 @@ type EditRoleRequest struct {
 
 func (x *EditRoleRequest) Reset() {
 	*x = EditRoleRequest{}
-	mi := &file_portcullis_v1_roles_proto_msgTypes[8]
+	mi := &file_portcullis_v1_roles_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -633,7 +468,7 @@ func (x *EditRoleRequest) String() string {
 func (*EditRoleRequest) ProtoMessage() {}
 
 func (x *EditRoleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_roles_proto_msgTypes[8]
+	mi := &file_portcullis_v1_roles_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -646,7 +481,7 @@ func (x *EditRoleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditRoleRequest.ProtoReflect.Descriptor instead.
 func (*EditRoleRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_roles_proto_rawDescGZIP(), []int{8}
+	return file_portcullis_v1_roles_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *EditRoleRequest) GetTenant() string {
@@ -735,13 +570,15 @@ type EditRoleResponse struct {
 	Position *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
 	// The number of grants that became dormant because they did not come from an access request.
 	DormantGrants uint64 `protobuf:"varint,3,opt,name=dormant_grants,json=dormantGrants,proto3" json:"dormant_grants,omitempty"`
+	// Human-readable warnings. If both lists were replaced, they name the entries that were dropped.
+	Warnings      []string `protobuf:"bytes,4,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EditRoleResponse) Reset() {
 	*x = EditRoleResponse{}
-	mi := &file_portcullis_v1_roles_proto_msgTypes[9]
+	mi := &file_portcullis_v1_roles_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -753,7 +590,7 @@ func (x *EditRoleResponse) String() string {
 func (*EditRoleResponse) ProtoMessage() {}
 
 func (x *EditRoleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_roles_proto_msgTypes[9]
+	mi := &file_portcullis_v1_roles_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -766,7 +603,7 @@ func (x *EditRoleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditRoleResponse.ProtoReflect.Descriptor instead.
 func (*EditRoleResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_roles_proto_rawDescGZIP(), []int{9}
+	return file_portcullis_v1_roles_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *EditRoleResponse) GetRole() *Role {
@@ -790,6 +627,13 @@ func (x *EditRoleResponse) GetDormantGrants() uint64 {
 	return 0
 }
 
+func (x *EditRoleResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 // The request for `Roles.DeleteRole`.
 type DeleteRoleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -805,7 +649,7 @@ type DeleteRoleRequest struct {
 
 func (x *DeleteRoleRequest) Reset() {
 	*x = DeleteRoleRequest{}
-	mi := &file_portcullis_v1_roles_proto_msgTypes[10]
+	mi := &file_portcullis_v1_roles_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -817,7 +661,7 @@ func (x *DeleteRoleRequest) String() string {
 func (*DeleteRoleRequest) ProtoMessage() {}
 
 func (x *DeleteRoleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_roles_proto_msgTypes[10]
+	mi := &file_portcullis_v1_roles_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -830,7 +674,7 @@ func (x *DeleteRoleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRoleRequest.ProtoReflect.Descriptor instead.
 func (*DeleteRoleRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_roles_proto_rawDescGZIP(), []int{10}
+	return file_portcullis_v1_roles_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DeleteRoleRequest) GetTenant() string {
@@ -865,7 +709,7 @@ type DeleteRoleResponse struct {
 
 func (x *DeleteRoleResponse) Reset() {
 	*x = DeleteRoleResponse{}
-	mi := &file_portcullis_v1_roles_proto_msgTypes[11]
+	mi := &file_portcullis_v1_roles_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -877,7 +721,7 @@ func (x *DeleteRoleResponse) String() string {
 func (*DeleteRoleResponse) ProtoMessage() {}
 
 func (x *DeleteRoleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_roles_proto_msgTypes[11]
+	mi := &file_portcullis_v1_roles_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -890,7 +734,7 @@ func (x *DeleteRoleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRoleResponse.ProtoReflect.Descriptor instead.
 func (*DeleteRoleResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_roles_proto_rawDescGZIP(), []int{11}
+	return file_portcullis_v1_roles_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DeleteRoleResponse) GetPosition() *Position {
@@ -931,20 +775,7 @@ const file_portcullis_v1_roles_proto_rawDesc = "" +
 	"\x11ListRolesResponse\x12)\n" +
 	"\x05roles\x18\x01 \x03(\v2\x13.portcullis.v1.RoleR\x05roles\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x123\n" +
-	"\bposition\x18\x03 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\xec\x01\n" +
-	"\x11UpdateRoleRequest\x12\x16\n" +
-	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\tR\x02id\x12 \n" +
-	"\vpermissions\x18\x03 \x03(\tR\vpermissions\x12\x1a\n" +
-	"\binherits\x18\x04 \x03(\tR\binherits\x125\n" +
-	"\aoptions\x18\x05 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\x12(\n" +
-	"\relevated_only\x18\x06 \x01(\bH\x00R\felevatedOnly\x88\x01\x01B\x10\n" +
-	"\x0e_elevated_only\"\xb5\x01\n" +
-	"\x12UpdateRoleResponse\x12'\n" +
-	"\x04role\x18\x01 \x01(\v2\x13.portcullis.v1.RoleR\x04role\x123\n" +
-	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\x12%\n" +
-	"\x0edormant_grants\x18\x03 \x01(\x04R\rdormantGrants\x12\x1a\n" +
-	"\bwarnings\x18\x04 \x03(\tR\bwarnings\"\xb4\x03\n" +
+	"\bposition\x18\x03 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\xb4\x03\n" +
 	"\x0fEditRoleRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12;\n" +
@@ -958,24 +789,23 @@ const file_portcullis_v1_roles_proto_rawDesc = "" +
 	"\fadd_inherits\x18\t \x03(\tR\vaddInherits\x12'\n" +
 	"\x0fremove_inherits\x18\n" +
 	" \x03(\tR\x0eremoveInherits\x125\n" +
-	"\aoptions\x18\v \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"\x97\x01\n" +
+	"\aoptions\x18\v \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"\xb3\x01\n" +
 	"\x10EditRoleResponse\x12'\n" +
 	"\x04role\x18\x01 \x01(\v2\x13.portcullis.v1.RoleR\x04role\x123\n" +
 	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\x12%\n" +
-	"\x0edormant_grants\x18\x03 \x01(\x04R\rdormantGrants\"r\n" +
+	"\x0edormant_grants\x18\x03 \x01(\x04R\rdormantGrants\x12\x1a\n" +
+	"\bwarnings\x18\x04 \x03(\tR\bwarnings\"r\n" +
 	"\x11DeleteRoleRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x125\n" +
 	"\aoptions\x18\x03 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"I\n" +
 	"\x12DeleteRoleResponse\x123\n" +
-	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\x8b\x04\n" +
+	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xb2\x03\n" +
 	"\x05Roles\x12W\n" +
 	"\n" +
 	"CreateRole\x12 .portcullis.v1.CreateRoleRequest\x1a!.portcullis.v1.CreateRoleResponse\"\x04\xb8\xf0\"\x02\x12N\n" +
 	"\aGetRole\x12\x1d.portcullis.v1.GetRoleRequest\x1a\x1e.portcullis.v1.GetRoleResponse\"\x04\xb8\xf0\"\x01\x12T\n" +
-	"\tListRoles\x12\x1f.portcullis.v1.ListRolesRequest\x1a .portcullis.v1.ListRolesResponse\"\x04\xb8\xf0\"\x01\x12W\n" +
-	"\n" +
-	"UpdateRole\x12 .portcullis.v1.UpdateRoleRequest\x1a!.portcullis.v1.UpdateRoleResponse\"\x04\xb8\xf0\"\x03\x12Q\n" +
+	"\tListRoles\x12\x1f.portcullis.v1.ListRolesRequest\x1a .portcullis.v1.ListRolesResponse\"\x04\xb8\xf0\"\x01\x12Q\n" +
 	"\bEditRole\x12\x1e.portcullis.v1.EditRoleRequest\x1a\x1f.portcullis.v1.EditRoleResponse\"\x04\xb8\xf0\"\x03\x12W\n" +
 	"\n" +
 	"DeleteRole\x12 .portcullis.v1.DeleteRoleRequest\x1a!.portcullis.v1.DeleteRoleResponse\"\x04\xb8\xf0\"\x03B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
@@ -992,7 +822,7 @@ func file_portcullis_v1_roles_proto_rawDescGZIP() []byte {
 	return file_portcullis_v1_roles_proto_rawDescData
 }
 
-var file_portcullis_v1_roles_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_portcullis_v1_roles_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_portcullis_v1_roles_proto_goTypes = []any{
 	(*CreateRoleRequest)(nil),     // 0: portcullis.v1.CreateRoleRequest
 	(*CreateRoleResponse)(nil),    // 1: portcullis.v1.CreateRoleResponse
@@ -1000,54 +830,47 @@ var file_portcullis_v1_roles_proto_goTypes = []any{
 	(*GetRoleResponse)(nil),       // 3: portcullis.v1.GetRoleResponse
 	(*ListRolesRequest)(nil),      // 4: portcullis.v1.ListRolesRequest
 	(*ListRolesResponse)(nil),     // 5: portcullis.v1.ListRolesResponse
-	(*UpdateRoleRequest)(nil),     // 6: portcullis.v1.UpdateRoleRequest
-	(*UpdateRoleResponse)(nil),    // 7: portcullis.v1.UpdateRoleResponse
-	(*EditRoleRequest)(nil),       // 8: portcullis.v1.EditRoleRequest
-	(*EditRoleResponse)(nil),      // 9: portcullis.v1.EditRoleResponse
-	(*DeleteRoleRequest)(nil),     // 10: portcullis.v1.DeleteRoleRequest
-	(*DeleteRoleResponse)(nil),    // 11: portcullis.v1.DeleteRoleResponse
-	(*WriteOptions)(nil),          // 12: portcullis.v1.WriteOptions
-	(*Role)(nil),                  // 13: portcullis.v1.Role
-	(*Position)(nil),              // 14: portcullis.v1.Position
-	(*Consistency)(nil),           // 15: portcullis.v1.Consistency
-	(*fieldmaskpb.FieldMask)(nil), // 16: google.protobuf.FieldMask
+	(*EditRoleRequest)(nil),       // 6: portcullis.v1.EditRoleRequest
+	(*EditRoleResponse)(nil),      // 7: portcullis.v1.EditRoleResponse
+	(*DeleteRoleRequest)(nil),     // 8: portcullis.v1.DeleteRoleRequest
+	(*DeleteRoleResponse)(nil),    // 9: portcullis.v1.DeleteRoleResponse
+	(*WriteOptions)(nil),          // 10: portcullis.v1.WriteOptions
+	(*Role)(nil),                  // 11: portcullis.v1.Role
+	(*Position)(nil),              // 12: portcullis.v1.Position
+	(*Consistency)(nil),           // 13: portcullis.v1.Consistency
+	(*fieldmaskpb.FieldMask)(nil), // 14: google.protobuf.FieldMask
 }
 var file_portcullis_v1_roles_proto_depIdxs = []int32{
-	12, // 0: portcullis.v1.CreateRoleRequest.options:type_name -> portcullis.v1.WriteOptions
-	13, // 1: portcullis.v1.CreateRoleResponse.role:type_name -> portcullis.v1.Role
-	14, // 2: portcullis.v1.CreateRoleResponse.position:type_name -> portcullis.v1.Position
-	15, // 3: portcullis.v1.GetRoleRequest.consistency:type_name -> portcullis.v1.Consistency
-	13, // 4: portcullis.v1.GetRoleResponse.role:type_name -> portcullis.v1.Role
-	14, // 5: portcullis.v1.GetRoleResponse.position:type_name -> portcullis.v1.Position
-	15, // 6: portcullis.v1.ListRolesRequest.consistency:type_name -> portcullis.v1.Consistency
-	13, // 7: portcullis.v1.ListRolesResponse.roles:type_name -> portcullis.v1.Role
-	14, // 8: portcullis.v1.ListRolesResponse.position:type_name -> portcullis.v1.Position
-	12, // 9: portcullis.v1.UpdateRoleRequest.options:type_name -> portcullis.v1.WriteOptions
-	13, // 10: portcullis.v1.UpdateRoleResponse.role:type_name -> portcullis.v1.Role
-	14, // 11: portcullis.v1.UpdateRoleResponse.position:type_name -> portcullis.v1.Position
-	16, // 12: portcullis.v1.EditRoleRequest.update_mask:type_name -> google.protobuf.FieldMask
-	12, // 13: portcullis.v1.EditRoleRequest.options:type_name -> portcullis.v1.WriteOptions
-	13, // 14: portcullis.v1.EditRoleResponse.role:type_name -> portcullis.v1.Role
-	14, // 15: portcullis.v1.EditRoleResponse.position:type_name -> portcullis.v1.Position
-	12, // 16: portcullis.v1.DeleteRoleRequest.options:type_name -> portcullis.v1.WriteOptions
-	14, // 17: portcullis.v1.DeleteRoleResponse.position:type_name -> portcullis.v1.Position
-	0,  // 18: portcullis.v1.Roles.CreateRole:input_type -> portcullis.v1.CreateRoleRequest
-	2,  // 19: portcullis.v1.Roles.GetRole:input_type -> portcullis.v1.GetRoleRequest
-	4,  // 20: portcullis.v1.Roles.ListRoles:input_type -> portcullis.v1.ListRolesRequest
-	6,  // 21: portcullis.v1.Roles.UpdateRole:input_type -> portcullis.v1.UpdateRoleRequest
-	8,  // 22: portcullis.v1.Roles.EditRole:input_type -> portcullis.v1.EditRoleRequest
-	10, // 23: portcullis.v1.Roles.DeleteRole:input_type -> portcullis.v1.DeleteRoleRequest
-	1,  // 24: portcullis.v1.Roles.CreateRole:output_type -> portcullis.v1.CreateRoleResponse
-	3,  // 25: portcullis.v1.Roles.GetRole:output_type -> portcullis.v1.GetRoleResponse
-	5,  // 26: portcullis.v1.Roles.ListRoles:output_type -> portcullis.v1.ListRolesResponse
-	7,  // 27: portcullis.v1.Roles.UpdateRole:output_type -> portcullis.v1.UpdateRoleResponse
-	9,  // 28: portcullis.v1.Roles.EditRole:output_type -> portcullis.v1.EditRoleResponse
-	11, // 29: portcullis.v1.Roles.DeleteRole:output_type -> portcullis.v1.DeleteRoleResponse
-	24, // [24:30] is the sub-list for method output_type
-	18, // [18:24] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	10, // 0: portcullis.v1.CreateRoleRequest.options:type_name -> portcullis.v1.WriteOptions
+	11, // 1: portcullis.v1.CreateRoleResponse.role:type_name -> portcullis.v1.Role
+	12, // 2: portcullis.v1.CreateRoleResponse.position:type_name -> portcullis.v1.Position
+	13, // 3: portcullis.v1.GetRoleRequest.consistency:type_name -> portcullis.v1.Consistency
+	11, // 4: portcullis.v1.GetRoleResponse.role:type_name -> portcullis.v1.Role
+	12, // 5: portcullis.v1.GetRoleResponse.position:type_name -> portcullis.v1.Position
+	13, // 6: portcullis.v1.ListRolesRequest.consistency:type_name -> portcullis.v1.Consistency
+	11, // 7: portcullis.v1.ListRolesResponse.roles:type_name -> portcullis.v1.Role
+	12, // 8: portcullis.v1.ListRolesResponse.position:type_name -> portcullis.v1.Position
+	14, // 9: portcullis.v1.EditRoleRequest.update_mask:type_name -> google.protobuf.FieldMask
+	10, // 10: portcullis.v1.EditRoleRequest.options:type_name -> portcullis.v1.WriteOptions
+	11, // 11: portcullis.v1.EditRoleResponse.role:type_name -> portcullis.v1.Role
+	12, // 12: portcullis.v1.EditRoleResponse.position:type_name -> portcullis.v1.Position
+	10, // 13: portcullis.v1.DeleteRoleRequest.options:type_name -> portcullis.v1.WriteOptions
+	12, // 14: portcullis.v1.DeleteRoleResponse.position:type_name -> portcullis.v1.Position
+	0,  // 15: portcullis.v1.Roles.CreateRole:input_type -> portcullis.v1.CreateRoleRequest
+	2,  // 16: portcullis.v1.Roles.GetRole:input_type -> portcullis.v1.GetRoleRequest
+	4,  // 17: portcullis.v1.Roles.ListRoles:input_type -> portcullis.v1.ListRolesRequest
+	6,  // 18: portcullis.v1.Roles.EditRole:input_type -> portcullis.v1.EditRoleRequest
+	8,  // 19: portcullis.v1.Roles.DeleteRole:input_type -> portcullis.v1.DeleteRoleRequest
+	1,  // 20: portcullis.v1.Roles.CreateRole:output_type -> portcullis.v1.CreateRoleResponse
+	3,  // 21: portcullis.v1.Roles.GetRole:output_type -> portcullis.v1.GetRoleResponse
+	5,  // 22: portcullis.v1.Roles.ListRoles:output_type -> portcullis.v1.ListRolesResponse
+	7,  // 23: portcullis.v1.Roles.EditRole:output_type -> portcullis.v1.EditRoleResponse
+	9,  // 24: portcullis.v1.Roles.DeleteRole:output_type -> portcullis.v1.DeleteRoleResponse
+	20, // [20:25] is the sub-list for method output_type
+	15, // [15:20] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_portcullis_v1_roles_proto_init() }
@@ -1057,14 +880,13 @@ func file_portcullis_v1_roles_proto_init() {
 	}
 	file_portcullis_v1_common_proto_init()
 	file_portcullis_v1_options_proto_init()
-	file_portcullis_v1_roles_proto_msgTypes[6].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_roles_proto_rawDesc), len(file_portcullis_v1_roles_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -22,7 +22,6 @@ const (
 	Roles_CreateRole_FullMethodName = "/portcullis.v1.Roles/CreateRole"
 	Roles_GetRole_FullMethodName    = "/portcullis.v1.Roles/GetRole"
 	Roles_ListRoles_FullMethodName  = "/portcullis.v1.Roles/ListRoles"
-	Roles_UpdateRole_FullMethodName = "/portcullis.v1.Roles/UpdateRole"
 	Roles_EditRole_FullMethodName   = "/portcullis.v1.Roles/EditRole"
 	Roles_DeleteRole_FullMethodName = "/portcullis.v1.Roles/DeleteRole"
 )
@@ -39,8 +38,6 @@ type RolesClient interface {
 	GetRole(ctx context.Context, in *GetRoleRequest, opts ...grpc.CallOption) (*GetRoleResponse, error)
 	// Lists roles.
 	ListRoles(ctx context.Context, in *ListRolesRequest, opts ...grpc.CallOption) (*ListRolesResponse, error)
-	// Replaces a role's permissions and inherited roles. The change affects every grant of the role.
-	UpdateRole(ctx context.Context, in *UpdateRoleRequest, opts ...grpc.CallOption) (*UpdateRoleResponse, error)
 	// Atomically changes some fields of a role and keeps the others. The change affects every grant of the role.
 	EditRole(ctx context.Context, in *EditRoleRequest, opts ...grpc.CallOption) (*EditRoleResponse, error)
 	// Deletes a role. Fails if a live grant or another role uses it.
@@ -85,16 +82,6 @@ func (c *rolesClient) ListRoles(ctx context.Context, in *ListRolesRequest, opts 
 	return out, nil
 }
 
-func (c *rolesClient) UpdateRole(ctx context.Context, in *UpdateRoleRequest, opts ...grpc.CallOption) (*UpdateRoleResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(UpdateRoleResponse)
-	err := c.cc.Invoke(ctx, Roles_UpdateRole_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 func (c *rolesClient) EditRole(ctx context.Context, in *EditRoleRequest, opts ...grpc.CallOption) (*EditRoleResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(EditRoleResponse)
@@ -127,8 +114,6 @@ type RolesServer interface {
 	GetRole(context.Context, *GetRoleRequest) (*GetRoleResponse, error)
 	// Lists roles.
 	ListRoles(context.Context, *ListRolesRequest) (*ListRolesResponse, error)
-	// Replaces a role's permissions and inherited roles. The change affects every grant of the role.
-	UpdateRole(context.Context, *UpdateRoleRequest) (*UpdateRoleResponse, error)
 	// Atomically changes some fields of a role and keeps the others. The change affects every grant of the role.
 	EditRole(context.Context, *EditRoleRequest) (*EditRoleResponse, error)
 	// Deletes a role. Fails if a live grant or another role uses it.
@@ -151,9 +136,6 @@ func (UnimplementedRolesServer) GetRole(context.Context, *GetRoleRequest) (*GetR
 }
 func (UnimplementedRolesServer) ListRoles(context.Context, *ListRolesRequest) (*ListRolesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListRoles not implemented")
-}
-func (UnimplementedRolesServer) UpdateRole(context.Context, *UpdateRoleRequest) (*UpdateRoleResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method UpdateRole not implemented")
 }
 func (UnimplementedRolesServer) EditRole(context.Context, *EditRoleRequest) (*EditRoleResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method EditRole not implemented")
@@ -236,24 +218,6 @@ func _Roles_ListRoles_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Roles_UpdateRole_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(UpdateRoleRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(RolesServer).UpdateRole(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Roles_UpdateRole_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(RolesServer).UpdateRole(ctx, req.(*UpdateRoleRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 func _Roles_EditRole_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(EditRoleRequest)
 	if err := dec(in); err != nil {
@@ -308,10 +272,6 @@ var Roles_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListRoles",
 			Handler:    _Roles_ListRoles_Handler,
-		},
-		{
-			MethodName: "UpdateRole",
-			Handler:    _Roles_UpdateRole_Handler,
 		},
 		{
 			MethodName: "EditRole",

@@ -1294,143 +1294,6 @@ func (x *UnblockCallerResponse) GetPosition() *Position {
 	return nil
 }
 
-// The request for `Shards.PlaceTenant`.
-type PlaceTenantRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The ID of the new tenant.
-	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// The name of the shard. Give this or `region`.
-	Shard string `protobuf:"bytes,2,opt,name=shard,proto3" json:"shard,omitempty"`
-	// Selects the shard with the fewest tenants among those that are restricted to exactly this region.
-	Region string `protobuf:"bytes,3,opt,name=region,proto3" json:"region,omitempty"`
-	// Write options, such as the reason and idempotency key.
-	Options       *WriteOptions `protobuf:"bytes,4,opt,name=options,proto3" json:"options,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *PlaceTenantRequest) Reset() {
-	*x = PlaceTenantRequest{}
-	mi := &file_portcullis_v1_shards_proto_msgTypes[20]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *PlaceTenantRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*PlaceTenantRequest) ProtoMessage() {}
-
-func (x *PlaceTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_shards_proto_msgTypes[20]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use PlaceTenantRequest.ProtoReflect.Descriptor instead.
-func (*PlaceTenantRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{20}
-}
-
-func (x *PlaceTenantRequest) GetId() string {
-	if x != nil {
-		return x.Id
-	}
-	return ""
-}
-
-func (x *PlaceTenantRequest) GetShard() string {
-	if x != nil {
-		return x.Shard
-	}
-	return ""
-}
-
-func (x *PlaceTenantRequest) GetRegion() string {
-	if x != nil {
-		return x.Region
-	}
-	return ""
-}
-
-func (x *PlaceTenantRequest) GetOptions() *WriteOptions {
-	if x != nil {
-		return x.Options
-	}
-	return nil
-}
-
-// The response of `Shards.PlaceTenant`.
-type PlaceTenantResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The tenant.
-	Tenant *Tenant `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// The name of its shard.
-	Shard string `protobuf:"bytes,2,opt,name=shard,proto3" json:"shard,omitempty"`
-	// The log position of the write, in the root.
-	Position      *Position `protobuf:"bytes,3,opt,name=position,proto3" json:"position,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *PlaceTenantResponse) Reset() {
-	*x = PlaceTenantResponse{}
-	mi := &file_portcullis_v1_shards_proto_msgTypes[21]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *PlaceTenantResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*PlaceTenantResponse) ProtoMessage() {}
-
-func (x *PlaceTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_shards_proto_msgTypes[21]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use PlaceTenantResponse.ProtoReflect.Descriptor instead.
-func (*PlaceTenantResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{21}
-}
-
-func (x *PlaceTenantResponse) GetTenant() *Tenant {
-	if x != nil {
-		return x.Tenant
-	}
-	return nil
-}
-
-func (x *PlaceTenantResponse) GetShard() string {
-	if x != nil {
-		return x.Shard
-	}
-	return ""
-}
-
-func (x *PlaceTenantResponse) GetPosition() *Position {
-	if x != nil {
-		return x.Position
-	}
-	return nil
-}
-
 // The request for `Shards.LocateTenants`.
 type LocateTenantsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1442,7 +1305,7 @@ type LocateTenantsRequest struct {
 
 func (x *LocateTenantsRequest) Reset() {
 	*x = LocateTenantsRequest{}
-	mi := &file_portcullis_v1_shards_proto_msgTypes[22]
+	mi := &file_portcullis_v1_shards_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1454,7 +1317,7 @@ func (x *LocateTenantsRequest) String() string {
 func (*LocateTenantsRequest) ProtoMessage() {}
 
 func (x *LocateTenantsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_shards_proto_msgTypes[22]
+	mi := &file_portcullis_v1_shards_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1467,7 +1330,7 @@ func (x *LocateTenantsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateTenantsRequest.ProtoReflect.Descriptor instead.
 func (*LocateTenantsRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{22}
+	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *LocateTenantsRequest) GetIds() []string {
@@ -1488,7 +1351,7 @@ type LocateTenantsResponse struct {
 
 func (x *LocateTenantsResponse) Reset() {
 	*x = LocateTenantsResponse{}
-	mi := &file_portcullis_v1_shards_proto_msgTypes[23]
+	mi := &file_portcullis_v1_shards_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1500,7 +1363,7 @@ func (x *LocateTenantsResponse) String() string {
 func (*LocateTenantsResponse) ProtoMessage() {}
 
 func (x *LocateTenantsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_shards_proto_msgTypes[23]
+	mi := &file_portcullis_v1_shards_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1513,7 +1376,7 @@ func (x *LocateTenantsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateTenantsResponse.ProtoReflect.Descriptor instead.
 func (*LocateTenantsResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{23}
+	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *LocateTenantsResponse) GetTenants() []*TenantLocation {
@@ -1536,7 +1399,7 @@ type TenantLocation struct {
 
 func (x *TenantLocation) Reset() {
 	*x = TenantLocation{}
-	mi := &file_portcullis_v1_shards_proto_msgTypes[24]
+	mi := &file_portcullis_v1_shards_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1548,7 +1411,7 @@ func (x *TenantLocation) String() string {
 func (*TenantLocation) ProtoMessage() {}
 
 func (x *TenantLocation) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_shards_proto_msgTypes[24]
+	mi := &file_portcullis_v1_shards_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1561,7 +1424,7 @@ func (x *TenantLocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLocation.ProtoReflect.Descriptor instead.
 func (*TenantLocation) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{24}
+	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *TenantLocation) GetId() string {
@@ -1601,7 +1464,7 @@ type TenantMove struct {
 
 func (x *TenantMove) Reset() {
 	*x = TenantMove{}
-	mi := &file_portcullis_v1_shards_proto_msgTypes[25]
+	mi := &file_portcullis_v1_shards_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1613,7 +1476,7 @@ func (x *TenantMove) String() string {
 func (*TenantMove) ProtoMessage() {}
 
 func (x *TenantMove) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_shards_proto_msgTypes[25]
+	mi := &file_portcullis_v1_shards_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1626,7 +1489,7 @@ func (x *TenantMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantMove.ProtoReflect.Descriptor instead.
 func (*TenantMove) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{25}
+	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TenantMove) GetTenant() string {
@@ -1693,7 +1556,7 @@ type MoveTenantRequest struct {
 
 func (x *MoveTenantRequest) Reset() {
 	*x = MoveTenantRequest{}
-	mi := &file_portcullis_v1_shards_proto_msgTypes[26]
+	mi := &file_portcullis_v1_shards_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1705,7 +1568,7 @@ func (x *MoveTenantRequest) String() string {
 func (*MoveTenantRequest) ProtoMessage() {}
 
 func (x *MoveTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_shards_proto_msgTypes[26]
+	mi := &file_portcullis_v1_shards_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1718,7 +1581,7 @@ func (x *MoveTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveTenantRequest.ProtoReflect.Descriptor instead.
 func (*MoveTenantRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{26}
+	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *MoveTenantRequest) GetId() string {
@@ -1753,7 +1616,7 @@ type MoveTenantResponse struct {
 
 func (x *MoveTenantResponse) Reset() {
 	*x = MoveTenantResponse{}
-	mi := &file_portcullis_v1_shards_proto_msgTypes[27]
+	mi := &file_portcullis_v1_shards_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1765,7 +1628,7 @@ func (x *MoveTenantResponse) String() string {
 func (*MoveTenantResponse) ProtoMessage() {}
 
 func (x *MoveTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_shards_proto_msgTypes[27]
+	mi := &file_portcullis_v1_shards_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1778,7 +1641,7 @@ func (x *MoveTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveTenantResponse.ProtoReflect.Descriptor instead.
 func (*MoveTenantResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{27}
+	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *MoveTenantResponse) GetMove() *TenantMove {
@@ -1801,7 +1664,7 @@ type CancelTenantMoveRequest struct {
 
 func (x *CancelTenantMoveRequest) Reset() {
 	*x = CancelTenantMoveRequest{}
-	mi := &file_portcullis_v1_shards_proto_msgTypes[28]
+	mi := &file_portcullis_v1_shards_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1813,7 +1676,7 @@ func (x *CancelTenantMoveRequest) String() string {
 func (*CancelTenantMoveRequest) ProtoMessage() {}
 
 func (x *CancelTenantMoveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_shards_proto_msgTypes[28]
+	mi := &file_portcullis_v1_shards_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1826,7 +1689,7 @@ func (x *CancelTenantMoveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTenantMoveRequest.ProtoReflect.Descriptor instead.
 func (*CancelTenantMoveRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{28}
+	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CancelTenantMoveRequest) GetId() string {
@@ -1854,7 +1717,7 @@ type CancelTenantMoveResponse struct {
 
 func (x *CancelTenantMoveResponse) Reset() {
 	*x = CancelTenantMoveResponse{}
-	mi := &file_portcullis_v1_shards_proto_msgTypes[29]
+	mi := &file_portcullis_v1_shards_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1866,7 +1729,7 @@ func (x *CancelTenantMoveResponse) String() string {
 func (*CancelTenantMoveResponse) ProtoMessage() {}
 
 func (x *CancelTenantMoveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_shards_proto_msgTypes[29]
+	mi := &file_portcullis_v1_shards_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1879,7 +1742,7 @@ func (x *CancelTenantMoveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTenantMoveResponse.ProtoReflect.Descriptor instead.
 func (*CancelTenantMoveResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{29}
+	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CancelTenantMoveResponse) GetMove() *TenantMove {
@@ -1900,7 +1763,7 @@ type GetTenantMoveRequest struct {
 
 func (x *GetTenantMoveRequest) Reset() {
 	*x = GetTenantMoveRequest{}
-	mi := &file_portcullis_v1_shards_proto_msgTypes[30]
+	mi := &file_portcullis_v1_shards_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1912,7 +1775,7 @@ func (x *GetTenantMoveRequest) String() string {
 func (*GetTenantMoveRequest) ProtoMessage() {}
 
 func (x *GetTenantMoveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_shards_proto_msgTypes[30]
+	mi := &file_portcullis_v1_shards_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1925,7 +1788,7 @@ func (x *GetTenantMoveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTenantMoveRequest.ProtoReflect.Descriptor instead.
 func (*GetTenantMoveRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{30}
+	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *GetTenantMoveRequest) GetId() string {
@@ -1946,7 +1809,7 @@ type GetTenantMoveResponse struct {
 
 func (x *GetTenantMoveResponse) Reset() {
 	*x = GetTenantMoveResponse{}
-	mi := &file_portcullis_v1_shards_proto_msgTypes[31]
+	mi := &file_portcullis_v1_shards_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1958,7 +1821,7 @@ func (x *GetTenantMoveResponse) String() string {
 func (*GetTenantMoveResponse) ProtoMessage() {}
 
 func (x *GetTenantMoveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_shards_proto_msgTypes[31]
+	mi := &file_portcullis_v1_shards_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1971,7 +1834,7 @@ func (x *GetTenantMoveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTenantMoveResponse.ProtoReflect.Descriptor instead.
 func (*GetTenantMoveResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{31}
+	return file_portcullis_v1_shards_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *GetTenantMoveResponse) GetMove() *TenantMove {
@@ -1985,7 +1848,7 @@ var File_portcullis_v1_shards_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_shards_proto_rawDesc = "" +
 	"\n" +
-	"\x1aportcullis/v1/shards.proto\x12\rportcullis.v1\x1a\x1bportcullis/v1/cluster.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\x1a\x1bportcullis/v1/tenants.proto\"\x81\x02\n" +
+	"\x1aportcullis/v1/shards.proto\x12\rportcullis.v1\x1a\x1bportcullis/v1/cluster.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"\x81\x02\n" +
 	"\x05Shard\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\rR\x02id\x12\x18\n" +
@@ -2060,16 +1923,7 @@ const file_portcullis_v1_shards_proto_rawDesc = "" +
 	"\x06caller\x18\x02 \x01(\tR\x06caller\x125\n" +
 	"\aoptions\x18\x03 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"L\n" +
 	"\x15UnblockCallerResponse\x123\n" +
-	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\x89\x01\n" +
-	"\x12PlaceTenantRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
-	"\x05shard\x18\x02 \x01(\tR\x05shard\x12\x16\n" +
-	"\x06region\x18\x03 \x01(\tR\x06region\x125\n" +
-	"\aoptions\x18\x04 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"\x8f\x01\n" +
-	"\x13PlaceTenantResponse\x12-\n" +
-	"\x06tenant\x18\x01 \x01(\v2\x15.portcullis.v1.TenantR\x06tenant\x12\x14\n" +
-	"\x05shard\x18\x02 \x01(\tR\x05shard\x123\n" +
-	"\bposition\x18\x03 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"(\n" +
+	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"(\n" +
 	"\x14LocateTenantsRequest\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\tR\x03ids\"P\n" +
 	"\x15LocateTenantsResponse\x127\n" +
@@ -2108,8 +1962,7 @@ const file_portcullis_v1_shards_proto_rawDesc = "" +
 	"\x15MOVE_STATE_CANCELLING\x10\x02\x12\x18\n" +
 	"\x14MOVE_STATE_CANCELLED\x10\x03\x12\x18\n" +
 	"\x14MOVE_STATE_RELEASING\x10\x04\x12\x13\n" +
-	"\x0fMOVE_STATE_DONE\x10\x052\xb9\n" +
-	"\n" +
+	"\x0fMOVE_STATE_DONE\x10\x052\xdd\t\n" +
 	"\x06Shards\x12Z\n" +
 	"\vCreateShard\x12!.portcullis.v1.CreateShardRequest\x1a\".portcullis.v1.CreateShardResponse\"\x04\xb8\xf0\"\x02\x12W\n" +
 	"\n" +
@@ -2119,8 +1972,7 @@ const file_portcullis_v1_shards_proto_rawDesc = "" +
 	"\fAddShardNode\x12\".portcullis.v1.AddShardNodeRequest\x1a#.portcullis.v1.AddShardNodeResponse\"\x04\xb8\xf0\"\x02\x12f\n" +
 	"\x0fRemoveShardNode\x12%.portcullis.v1.RemoveShardNodeRequest\x1a&.portcullis.v1.RemoveShardNodeResponse\"\x04\xb8\xf0\"\x02\x12Z\n" +
 	"\vBlockCaller\x12!.portcullis.v1.BlockCallerRequest\x1a\".portcullis.v1.BlockCallerResponse\"\x04\xb8\xf0\"\x03\x12`\n" +
-	"\rUnblockCaller\x12#.portcullis.v1.UnblockCallerRequest\x1a$.portcullis.v1.UnblockCallerResponse\"\x04\xb8\xf0\"\x02\x12Z\n" +
-	"\vPlaceTenant\x12!.portcullis.v1.PlaceTenantRequest\x1a\".portcullis.v1.PlaceTenantResponse\"\x04\xb8\xf0\"\x02\x12`\n" +
+	"\rUnblockCaller\x12#.portcullis.v1.UnblockCallerRequest\x1a$.portcullis.v1.UnblockCallerResponse\"\x04\xb8\xf0\"\x02\x12`\n" +
 	"\rLocateTenants\x12#.portcullis.v1.LocateTenantsRequest\x1a$.portcullis.v1.LocateTenantsResponse\"\x04\xb8\xf0\"\x01\x12W\n" +
 	"\n" +
 	"MoveTenant\x12 .portcullis.v1.MoveTenantRequest\x1a!.portcullis.v1.MoveTenantResponse\"\x04\xb8\xf0\"\x04\x12i\n" +
@@ -2141,7 +1993,7 @@ func file_portcullis_v1_shards_proto_rawDescGZIP() []byte {
 }
 
 var file_portcullis_v1_shards_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_portcullis_v1_shards_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_portcullis_v1_shards_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_portcullis_v1_shards_proto_goTypes = []any{
 	(MoveState)(0),                   // 0: portcullis.v1.MoveState
 	(*Shard)(nil),                    // 1: portcullis.v1.Shard
@@ -2164,82 +2016,74 @@ var file_portcullis_v1_shards_proto_goTypes = []any{
 	(*BlockCallerResponse)(nil),      // 18: portcullis.v1.BlockCallerResponse
 	(*UnblockCallerRequest)(nil),     // 19: portcullis.v1.UnblockCallerRequest
 	(*UnblockCallerResponse)(nil),    // 20: portcullis.v1.UnblockCallerResponse
-	(*PlaceTenantRequest)(nil),       // 21: portcullis.v1.PlaceTenantRequest
-	(*PlaceTenantResponse)(nil),      // 22: portcullis.v1.PlaceTenantResponse
-	(*LocateTenantsRequest)(nil),     // 23: portcullis.v1.LocateTenantsRequest
-	(*LocateTenantsResponse)(nil),    // 24: portcullis.v1.LocateTenantsResponse
-	(*TenantLocation)(nil),           // 25: portcullis.v1.TenantLocation
-	(*TenantMove)(nil),               // 26: portcullis.v1.TenantMove
-	(*MoveTenantRequest)(nil),        // 27: portcullis.v1.MoveTenantRequest
-	(*MoveTenantResponse)(nil),       // 28: portcullis.v1.MoveTenantResponse
-	(*CancelTenantMoveRequest)(nil),  // 29: portcullis.v1.CancelTenantMoveRequest
-	(*CancelTenantMoveResponse)(nil), // 30: portcullis.v1.CancelTenantMoveResponse
-	(*GetTenantMoveRequest)(nil),     // 31: portcullis.v1.GetTenantMoveRequest
-	(*GetTenantMoveResponse)(nil),    // 32: portcullis.v1.GetTenantMoveResponse
-	(*Lock)(nil),                     // 33: portcullis.v1.Lock
-	(*StatusResponse)(nil),           // 34: portcullis.v1.StatusResponse
-	(*WriteOptions)(nil),             // 35: portcullis.v1.WriteOptions
-	(*Position)(nil),                 // 36: portcullis.v1.Position
-	(*Tenant)(nil),                   // 37: portcullis.v1.Tenant
-	(*JoinRequest)(nil),              // 38: portcullis.v1.JoinRequest
-	(*JoinResponse)(nil),             // 39: portcullis.v1.JoinResponse
+	(*LocateTenantsRequest)(nil),     // 21: portcullis.v1.LocateTenantsRequest
+	(*LocateTenantsResponse)(nil),    // 22: portcullis.v1.LocateTenantsResponse
+	(*TenantLocation)(nil),           // 23: portcullis.v1.TenantLocation
+	(*TenantMove)(nil),               // 24: portcullis.v1.TenantMove
+	(*MoveTenantRequest)(nil),        // 25: portcullis.v1.MoveTenantRequest
+	(*MoveTenantResponse)(nil),       // 26: portcullis.v1.MoveTenantResponse
+	(*CancelTenantMoveRequest)(nil),  // 27: portcullis.v1.CancelTenantMoveRequest
+	(*CancelTenantMoveResponse)(nil), // 28: portcullis.v1.CancelTenantMoveResponse
+	(*GetTenantMoveRequest)(nil),     // 29: portcullis.v1.GetTenantMoveRequest
+	(*GetTenantMoveResponse)(nil),    // 30: portcullis.v1.GetTenantMoveResponse
+	(*Lock)(nil),                     // 31: portcullis.v1.Lock
+	(*StatusResponse)(nil),           // 32: portcullis.v1.StatusResponse
+	(*WriteOptions)(nil),             // 33: portcullis.v1.WriteOptions
+	(*Position)(nil),                 // 34: portcullis.v1.Position
+	(*JoinRequest)(nil),              // 35: portcullis.v1.JoinRequest
+	(*JoinResponse)(nil),             // 36: portcullis.v1.JoinResponse
 }
 var file_portcullis_v1_shards_proto_depIdxs = []int32{
 	2,  // 0: portcullis.v1.Shard.health:type_name -> portcullis.v1.ShardHealth
-	33, // 1: portcullis.v1.Block.lock:type_name -> portcullis.v1.Lock
+	31, // 1: portcullis.v1.Block.lock:type_name -> portcullis.v1.Lock
 	1,  // 2: portcullis.v1.CreateShardResponse.shard:type_name -> portcullis.v1.Shard
 	1,  // 3: portcullis.v1.ListShardsResponse.shards:type_name -> portcullis.v1.Shard
 	3,  // 4: portcullis.v1.ListShardsResponse.nodes:type_name -> portcullis.v1.ShardHost
 	1,  // 5: portcullis.v1.GetShardStatusResponse.shard:type_name -> portcullis.v1.Shard
-	34, // 6: portcullis.v1.GetShardStatusResponse.status:type_name -> portcullis.v1.StatusResponse
+	32, // 6: portcullis.v1.GetShardStatusResponse.status:type_name -> portcullis.v1.StatusResponse
 	4,  // 7: portcullis.v1.GetShardStatusResponse.blocks:type_name -> portcullis.v1.Block
 	1,  // 8: portcullis.v1.AddShardNodeResponse.shard:type_name -> portcullis.v1.Shard
 	1,  // 9: portcullis.v1.RemoveShardNodeResponse.shard:type_name -> portcullis.v1.Shard
-	35, // 10: portcullis.v1.BlockCallerRequest.options:type_name -> portcullis.v1.WriteOptions
-	36, // 11: portcullis.v1.BlockCallerResponse.position:type_name -> portcullis.v1.Position
-	35, // 12: portcullis.v1.UnblockCallerRequest.options:type_name -> portcullis.v1.WriteOptions
-	36, // 13: portcullis.v1.UnblockCallerResponse.position:type_name -> portcullis.v1.Position
-	35, // 14: portcullis.v1.PlaceTenantRequest.options:type_name -> portcullis.v1.WriteOptions
-	37, // 15: portcullis.v1.PlaceTenantResponse.tenant:type_name -> portcullis.v1.Tenant
-	36, // 16: portcullis.v1.PlaceTenantResponse.position:type_name -> portcullis.v1.Position
-	25, // 17: portcullis.v1.LocateTenantsResponse.tenants:type_name -> portcullis.v1.TenantLocation
-	0,  // 18: portcullis.v1.TenantMove.state:type_name -> portcullis.v1.MoveState
-	26, // 19: portcullis.v1.MoveTenantResponse.move:type_name -> portcullis.v1.TenantMove
-	26, // 20: portcullis.v1.CancelTenantMoveResponse.move:type_name -> portcullis.v1.TenantMove
-	26, // 21: portcullis.v1.GetTenantMoveResponse.move:type_name -> portcullis.v1.TenantMove
-	5,  // 22: portcullis.v1.Shards.CreateShard:input_type -> portcullis.v1.CreateShardRequest
-	7,  // 23: portcullis.v1.Shards.ListShards:input_type -> portcullis.v1.ListShardsRequest
-	9,  // 24: portcullis.v1.Shards.GetShardStatus:input_type -> portcullis.v1.GetShardStatusRequest
-	11, // 25: portcullis.v1.Shards.DeleteShard:input_type -> portcullis.v1.DeleteShardRequest
-	13, // 26: portcullis.v1.Shards.AddShardNode:input_type -> portcullis.v1.AddShardNodeRequest
-	15, // 27: portcullis.v1.Shards.RemoveShardNode:input_type -> portcullis.v1.RemoveShardNodeRequest
-	17, // 28: portcullis.v1.Shards.BlockCaller:input_type -> portcullis.v1.BlockCallerRequest
-	19, // 29: portcullis.v1.Shards.UnblockCaller:input_type -> portcullis.v1.UnblockCallerRequest
-	21, // 30: portcullis.v1.Shards.PlaceTenant:input_type -> portcullis.v1.PlaceTenantRequest
-	23, // 31: portcullis.v1.Shards.LocateTenants:input_type -> portcullis.v1.LocateTenantsRequest
-	27, // 32: portcullis.v1.Shards.MoveTenant:input_type -> portcullis.v1.MoveTenantRequest
-	29, // 33: portcullis.v1.Shards.CancelTenantMove:input_type -> portcullis.v1.CancelTenantMoveRequest
-	31, // 34: portcullis.v1.Shards.GetTenantMove:input_type -> portcullis.v1.GetTenantMoveRequest
-	38, // 35: portcullis.v1.Shards.JoinWithoutRoot:input_type -> portcullis.v1.JoinRequest
-	6,  // 36: portcullis.v1.Shards.CreateShard:output_type -> portcullis.v1.CreateShardResponse
-	8,  // 37: portcullis.v1.Shards.ListShards:output_type -> portcullis.v1.ListShardsResponse
-	10, // 38: portcullis.v1.Shards.GetShardStatus:output_type -> portcullis.v1.GetShardStatusResponse
-	12, // 39: portcullis.v1.Shards.DeleteShard:output_type -> portcullis.v1.DeleteShardResponse
-	14, // 40: portcullis.v1.Shards.AddShardNode:output_type -> portcullis.v1.AddShardNodeResponse
-	16, // 41: portcullis.v1.Shards.RemoveShardNode:output_type -> portcullis.v1.RemoveShardNodeResponse
-	18, // 42: portcullis.v1.Shards.BlockCaller:output_type -> portcullis.v1.BlockCallerResponse
-	20, // 43: portcullis.v1.Shards.UnblockCaller:output_type -> portcullis.v1.UnblockCallerResponse
-	22, // 44: portcullis.v1.Shards.PlaceTenant:output_type -> portcullis.v1.PlaceTenantResponse
-	24, // 45: portcullis.v1.Shards.LocateTenants:output_type -> portcullis.v1.LocateTenantsResponse
-	28, // 46: portcullis.v1.Shards.MoveTenant:output_type -> portcullis.v1.MoveTenantResponse
-	30, // 47: portcullis.v1.Shards.CancelTenantMove:output_type -> portcullis.v1.CancelTenantMoveResponse
-	32, // 48: portcullis.v1.Shards.GetTenantMove:output_type -> portcullis.v1.GetTenantMoveResponse
-	39, // 49: portcullis.v1.Shards.JoinWithoutRoot:output_type -> portcullis.v1.JoinResponse
-	36, // [36:50] is the sub-list for method output_type
-	22, // [22:36] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	33, // 10: portcullis.v1.BlockCallerRequest.options:type_name -> portcullis.v1.WriteOptions
+	34, // 11: portcullis.v1.BlockCallerResponse.position:type_name -> portcullis.v1.Position
+	33, // 12: portcullis.v1.UnblockCallerRequest.options:type_name -> portcullis.v1.WriteOptions
+	34, // 13: portcullis.v1.UnblockCallerResponse.position:type_name -> portcullis.v1.Position
+	23, // 14: portcullis.v1.LocateTenantsResponse.tenants:type_name -> portcullis.v1.TenantLocation
+	0,  // 15: portcullis.v1.TenantMove.state:type_name -> portcullis.v1.MoveState
+	24, // 16: portcullis.v1.MoveTenantResponse.move:type_name -> portcullis.v1.TenantMove
+	24, // 17: portcullis.v1.CancelTenantMoveResponse.move:type_name -> portcullis.v1.TenantMove
+	24, // 18: portcullis.v1.GetTenantMoveResponse.move:type_name -> portcullis.v1.TenantMove
+	5,  // 19: portcullis.v1.Shards.CreateShard:input_type -> portcullis.v1.CreateShardRequest
+	7,  // 20: portcullis.v1.Shards.ListShards:input_type -> portcullis.v1.ListShardsRequest
+	9,  // 21: portcullis.v1.Shards.GetShardStatus:input_type -> portcullis.v1.GetShardStatusRequest
+	11, // 22: portcullis.v1.Shards.DeleteShard:input_type -> portcullis.v1.DeleteShardRequest
+	13, // 23: portcullis.v1.Shards.AddShardNode:input_type -> portcullis.v1.AddShardNodeRequest
+	15, // 24: portcullis.v1.Shards.RemoveShardNode:input_type -> portcullis.v1.RemoveShardNodeRequest
+	17, // 25: portcullis.v1.Shards.BlockCaller:input_type -> portcullis.v1.BlockCallerRequest
+	19, // 26: portcullis.v1.Shards.UnblockCaller:input_type -> portcullis.v1.UnblockCallerRequest
+	21, // 27: portcullis.v1.Shards.LocateTenants:input_type -> portcullis.v1.LocateTenantsRequest
+	25, // 28: portcullis.v1.Shards.MoveTenant:input_type -> portcullis.v1.MoveTenantRequest
+	27, // 29: portcullis.v1.Shards.CancelTenantMove:input_type -> portcullis.v1.CancelTenantMoveRequest
+	29, // 30: portcullis.v1.Shards.GetTenantMove:input_type -> portcullis.v1.GetTenantMoveRequest
+	35, // 31: portcullis.v1.Shards.JoinWithoutRoot:input_type -> portcullis.v1.JoinRequest
+	6,  // 32: portcullis.v1.Shards.CreateShard:output_type -> portcullis.v1.CreateShardResponse
+	8,  // 33: portcullis.v1.Shards.ListShards:output_type -> portcullis.v1.ListShardsResponse
+	10, // 34: portcullis.v1.Shards.GetShardStatus:output_type -> portcullis.v1.GetShardStatusResponse
+	12, // 35: portcullis.v1.Shards.DeleteShard:output_type -> portcullis.v1.DeleteShardResponse
+	14, // 36: portcullis.v1.Shards.AddShardNode:output_type -> portcullis.v1.AddShardNodeResponse
+	16, // 37: portcullis.v1.Shards.RemoveShardNode:output_type -> portcullis.v1.RemoveShardNodeResponse
+	18, // 38: portcullis.v1.Shards.BlockCaller:output_type -> portcullis.v1.BlockCallerResponse
+	20, // 39: portcullis.v1.Shards.UnblockCaller:output_type -> portcullis.v1.UnblockCallerResponse
+	22, // 40: portcullis.v1.Shards.LocateTenants:output_type -> portcullis.v1.LocateTenantsResponse
+	26, // 41: portcullis.v1.Shards.MoveTenant:output_type -> portcullis.v1.MoveTenantResponse
+	28, // 42: portcullis.v1.Shards.CancelTenantMove:output_type -> portcullis.v1.CancelTenantMoveResponse
+	30, // 43: portcullis.v1.Shards.GetTenantMove:output_type -> portcullis.v1.GetTenantMoveResponse
+	36, // 44: portcullis.v1.Shards.JoinWithoutRoot:output_type -> portcullis.v1.JoinResponse
+	32, // [32:45] is the sub-list for method output_type
+	19, // [19:32] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_portcullis_v1_shards_proto_init() }
@@ -2250,14 +2094,13 @@ func file_portcullis_v1_shards_proto_init() {
 	file_portcullis_v1_cluster_proto_init()
 	file_portcullis_v1_common_proto_init()
 	file_portcullis_v1_options_proto_init()
-	file_portcullis_v1_tenants_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_shards_proto_rawDesc), len(file_portcullis_v1_shards_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   32,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -27,7 +27,6 @@ const (
 	Shards_RemoveShardNode_FullMethodName  = "/portcullis.v1.Shards/RemoveShardNode"
 	Shards_BlockCaller_FullMethodName      = "/portcullis.v1.Shards/BlockCaller"
 	Shards_UnblockCaller_FullMethodName    = "/portcullis.v1.Shards/UnblockCaller"
-	Shards_PlaceTenant_FullMethodName      = "/portcullis.v1.Shards/PlaceTenant"
 	Shards_LocateTenants_FullMethodName    = "/portcullis.v1.Shards/LocateTenants"
 	Shards_MoveTenant_FullMethodName       = "/portcullis.v1.Shards/MoveTenant"
 	Shards_CancelTenantMove_FullMethodName = "/portcullis.v1.Shards/CancelTenantMove"
@@ -61,8 +60,6 @@ type ShardsClient interface {
 	BlockCaller(ctx context.Context, in *BlockCallerRequest, opts ...grpc.CallOption) (*BlockCallerResponse, error)
 	// Removes a block.
 	UnblockCaller(ctx context.Context, in *UnblockCallerRequest, opts ...grpc.CallOption) (*UnblockCallerResponse, error)
-	// Creates a tenant in a shard.
-	PlaceTenant(ctx context.Context, in *PlaceTenantRequest, opts ...grpc.CallOption) (*PlaceTenantResponse, error)
 	// Returns the shard of each of some tenants. It needs only the root.
 	LocateTenants(ctx context.Context, in *LocateTenantsRequest, opts ...grpc.CallOption) (*LocateTenantsResponse, error)
 	// Starts moving a tenant to another shard, and returns at once. The cluster completes the move by itself. Safe to repeat.
@@ -163,16 +160,6 @@ func (c *shardsClient) UnblockCaller(ctx context.Context, in *UnblockCallerReque
 	return out, nil
 }
 
-func (c *shardsClient) PlaceTenant(ctx context.Context, in *PlaceTenantRequest, opts ...grpc.CallOption) (*PlaceTenantResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(PlaceTenantResponse)
-	err := c.cc.Invoke(ctx, Shards_PlaceTenant_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 func (c *shardsClient) LocateTenants(ctx context.Context, in *LocateTenantsRequest, opts ...grpc.CallOption) (*LocateTenantsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(LocateTenantsResponse)
@@ -249,8 +236,6 @@ type ShardsServer interface {
 	BlockCaller(context.Context, *BlockCallerRequest) (*BlockCallerResponse, error)
 	// Removes a block.
 	UnblockCaller(context.Context, *UnblockCallerRequest) (*UnblockCallerResponse, error)
-	// Creates a tenant in a shard.
-	PlaceTenant(context.Context, *PlaceTenantRequest) (*PlaceTenantResponse, error)
 	// Returns the shard of each of some tenants. It needs only the root.
 	LocateTenants(context.Context, *LocateTenantsRequest) (*LocateTenantsResponse, error)
 	// Starts moving a tenant to another shard, and returns at once. The cluster completes the move by itself. Safe to repeat.
@@ -294,9 +279,6 @@ func (UnimplementedShardsServer) BlockCaller(context.Context, *BlockCallerReques
 }
 func (UnimplementedShardsServer) UnblockCaller(context.Context, *UnblockCallerRequest) (*UnblockCallerResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method UnblockCaller not implemented")
-}
-func (UnimplementedShardsServer) PlaceTenant(context.Context, *PlaceTenantRequest) (*PlaceTenantResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method PlaceTenant not implemented")
 }
 func (UnimplementedShardsServer) LocateTenants(context.Context, *LocateTenantsRequest) (*LocateTenantsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method LocateTenants not implemented")
@@ -478,24 +460,6 @@ func _Shards_UnblockCaller_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Shards_PlaceTenant_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(PlaceTenantRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(ShardsServer).PlaceTenant(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Shards_PlaceTenant_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(ShardsServer).PlaceTenant(ctx, req.(*PlaceTenantRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 func _Shards_LocateTenants_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(LocateTenantsRequest)
 	if err := dec(in); err != nil {
@@ -624,10 +588,6 @@ var Shards_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "UnblockCaller",
 			Handler:    _Shards_UnblockCaller_Handler,
-		},
-		{
-			MethodName: "PlaceTenant",
-			Handler:    _Shards_PlaceTenant_Handler,
 		},
 		{
 			MethodName: "LocateTenants",

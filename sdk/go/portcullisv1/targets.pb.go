@@ -776,12 +776,14 @@ type ListTargetGrantsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant. Defaults to `default`.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// The ID of the target.
+	// The ID of the target. Give this or `grant_id`.
 	Id string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
 	// The maximum number of results, up to 10,000. Defaults to 1,000.
 	PageSize uint32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The `next_page_token` of the previous page. Empty for the first page.
-	PageToken     string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// The ID of a grant. Its holder may give this without the right `read`.
+	GrantId       string `protobuf:"bytes,5,opt,name=grant_id,json=grantId,proto3" json:"grant_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -844,10 +846,17 @@ func (x *ListTargetGrantsRequest) GetPageToken() string {
 	return ""
 }
 
+func (x *ListTargetGrantsRequest) GetGrantId() string {
+	if x != nil {
+		return x.GrantId
+	}
+	return ""
+}
+
 // The response of `Targets.ListTargetGrants`.
 type ListTargetGrantsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The grants, ordered by ID.
+	// The grants, ordered by ID. With `grant_id`, an entry for each target, ordered by target.
 	Grants []*TargetGrant `protobuf:"bytes,1,rep,name=grants,proto3" json:"grants,omitempty"`
 	// The token for the next page. Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
@@ -915,7 +924,7 @@ type TargetGrant struct {
 	Grant *Grant `protobuf:"bytes,1,opt,name=grant,proto3" json:"grant,omitempty"`
 	// The state of the grant in the target.
 	Status *GrantTarget `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`
-	// The broker's last report on the grant.
+	// The broker's last report on the grant. Unset for a caller without the right `read`.
 	Report        *GrantReport `protobuf:"bytes,3,opt,name=report,proto3" json:"report,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -968,116 +977,6 @@ func (x *TargetGrant) GetStatus() *GrantTarget {
 func (x *TargetGrant) GetReport() *GrantReport {
 	if x != nil {
 		return x.Report
-	}
-	return nil
-}
-
-// The request for `Targets.GetGrantTargets`.
-type GetGrantTargetsRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The tenant. Defaults to `default`.
-	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// The ID of the grant.
-	GrantId       string `protobuf:"bytes,2,opt,name=grant_id,json=grantId,proto3" json:"grant_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *GetGrantTargetsRequest) Reset() {
-	*x = GetGrantTargetsRequest{}
-	mi := &file_portcullis_v1_targets_proto_msgTypes[13]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *GetGrantTargetsRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*GetGrantTargetsRequest) ProtoMessage() {}
-
-func (x *GetGrantTargetsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_targets_proto_msgTypes[13]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use GetGrantTargetsRequest.ProtoReflect.Descriptor instead.
-func (*GetGrantTargetsRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_targets_proto_rawDescGZIP(), []int{13}
-}
-
-func (x *GetGrantTargetsRequest) GetTenant() string {
-	if x != nil {
-		return x.Tenant
-	}
-	return ""
-}
-
-func (x *GetGrantTargetsRequest) GetGrantId() string {
-	if x != nil {
-		return x.GrantId
-	}
-	return ""
-}
-
-// The response of `Targets.GetGrantTargets`.
-type GetGrantTargetsResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The states, ordered by target. Empty if no target mirrors the grant.
-	Targets []*GrantTarget `protobuf:"bytes,1,rep,name=targets,proto3" json:"targets,omitempty"`
-	// The log position at which the data was read.
-	Position      *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *GetGrantTargetsResponse) Reset() {
-	*x = GetGrantTargetsResponse{}
-	mi := &file_portcullis_v1_targets_proto_msgTypes[14]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *GetGrantTargetsResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*GetGrantTargetsResponse) ProtoMessage() {}
-
-func (x *GetGrantTargetsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_targets_proto_msgTypes[14]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use GetGrantTargetsResponse.ProtoReflect.Descriptor instead.
-func (*GetGrantTargetsResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_targets_proto_rawDescGZIP(), []int{14}
-}
-
-func (x *GetGrantTargetsResponse) GetTargets() []*GrantTarget {
-	if x != nil {
-		return x.Targets
-	}
-	return nil
-}
-
-func (x *GetGrantTargetsResponse) GetPosition() *Position {
-	if x != nil {
-		return x.Position
 	}
 	return nil
 }
@@ -1139,13 +1038,14 @@ const file_portcullis_v1_targets_proto_rawDesc = "" +
 	"\x14DeleteTargetResponse\x12\x1f\n" +
 	"\vgrants_left\x18\x01 \x01(\x04R\n" +
 	"grantsLeft\x123\n" +
-	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"}\n" +
+	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\x9e\x01\n" +
 	"\x17ListTargetGrantsRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x04 \x01(\tR\tpageToken\"\xab\x01\n" +
+	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x1f\n" +
+	"\bgrant_id\x18\x05 \x01(\tB\x04\xb8\xf0\"\x0eR\agrantId\"\xab\x01\n" +
 	"\x18ListTargetGrantsResponse\x122\n" +
 	"\x06grants\x18\x01 \x03(\v2\x1a.portcullis.v1.TargetGrantR\x06grants\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x123\n" +
@@ -1153,19 +1053,12 @@ const file_portcullis_v1_targets_proto_rawDesc = "" +
 	"\vTargetGrant\x12*\n" +
 	"\x05grant\x18\x01 \x01(\v2\x14.portcullis.v1.GrantR\x05grant\x122\n" +
 	"\x06status\x18\x02 \x01(\v2\x1a.portcullis.v1.GrantTargetR\x06status\x122\n" +
-	"\x06report\x18\x03 \x01(\v2\x1a.portcullis.v1.GrantReportR\x06report\"K\n" +
-	"\x16GetGrantTargetsRequest\x12\x16\n" +
-	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x19\n" +
-	"\bgrant_id\x18\x02 \x01(\tR\agrantId\"\x84\x01\n" +
-	"\x17GetGrantTargetsResponse\x124\n" +
-	"\atargets\x18\x01 \x03(\v2\x1a.portcullis.v1.GrantTargetR\atargets\x123\n" +
-	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xf6\x03\n" +
+	"\x06report\x18\x03 \x01(\v2\x1a.portcullis.v1.GrantReportR\x06report2\x8e\x03\n" +
 	"\aTargets\x12]\n" +
 	"\fReportTarget\x12\".portcullis.v1.ReportTargetRequest\x1a#.portcullis.v1.ReportTargetResponse\"\x04\xb8\xf0\"\x02\x12Z\n" +
 	"\vListTargets\x12!.portcullis.v1.ListTargetsRequest\x1a\".portcullis.v1.ListTargetsResponse\"\x04\xb8\xf0\"\x01\x12]\n" +
 	"\fDeleteTarget\x12\".portcullis.v1.DeleteTargetRequest\x1a#.portcullis.v1.DeleteTargetResponse\"\x04\xb8\xf0\"\x03\x12i\n" +
-	"\x10ListTargetGrants\x12&.portcullis.v1.ListTargetGrantsRequest\x1a'.portcullis.v1.ListTargetGrantsResponse\"\x04\xb8\xf0\"\x01\x12f\n" +
-	"\x0fGetGrantTargets\x12%.portcullis.v1.GetGrantTargetsRequest\x1a&.portcullis.v1.GetGrantTargetsResponse\"\x04\xb8\xf0\"\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"\x10ListTargetGrants\x12&.portcullis.v1.ListTargetGrantsRequest\x1a'.portcullis.v1.ListTargetGrantsResponse\"\x04\xb8\xf0\"\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_targets_proto_rawDescOnce sync.Once
@@ -1180,7 +1073,7 @@ func file_portcullis_v1_targets_proto_rawDescGZIP() []byte {
 }
 
 var file_portcullis_v1_targets_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_portcullis_v1_targets_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_portcullis_v1_targets_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_portcullis_v1_targets_proto_goTypes = []any{
 	(GrantTarget_State)(0),           // 0: portcullis.v1.GrantTarget.State
 	(GrantReport_Progress)(0),        // 1: portcullis.v1.GrantReport.Progress
@@ -1197,48 +1090,42 @@ var file_portcullis_v1_targets_proto_goTypes = []any{
 	(*ListTargetGrantsRequest)(nil),  // 12: portcullis.v1.ListTargetGrantsRequest
 	(*ListTargetGrantsResponse)(nil), // 13: portcullis.v1.ListTargetGrantsResponse
 	(*TargetGrant)(nil),              // 14: portcullis.v1.TargetGrant
-	(*GetGrantTargetsRequest)(nil),   // 15: portcullis.v1.GetGrantTargetsRequest
-	(*GetGrantTargetsResponse)(nil),  // 16: portcullis.v1.GetGrantTargetsResponse
-	(*timestamppb.Timestamp)(nil),    // 17: google.protobuf.Timestamp
-	(*WriteOptions)(nil),             // 18: portcullis.v1.WriteOptions
-	(*Position)(nil),                 // 19: portcullis.v1.Position
-	(*Grant)(nil),                    // 20: portcullis.v1.Grant
+	(*timestamppb.Timestamp)(nil),    // 15: google.protobuf.Timestamp
+	(*WriteOptions)(nil),             // 16: portcullis.v1.WriteOptions
+	(*Position)(nil),                 // 17: portcullis.v1.Position
+	(*Grant)(nil),                    // 18: portcullis.v1.Grant
 }
 var file_portcullis_v1_targets_proto_depIdxs = []int32{
 	3,  // 0: portcullis.v1.Target.selectors:type_name -> portcullis.v1.TargetSelector
-	17, // 1: portcullis.v1.Target.changed_at:type_name -> google.protobuf.Timestamp
+	15, // 1: portcullis.v1.Target.changed_at:type_name -> google.protobuf.Timestamp
 	0,  // 2: portcullis.v1.GrantTarget.state:type_name -> portcullis.v1.GrantTarget.State
 	1,  // 3: portcullis.v1.GrantReport.progress:type_name -> portcullis.v1.GrantReport.Progress
 	3,  // 4: portcullis.v1.ReportTargetRequest.selectors:type_name -> portcullis.v1.TargetSelector
 	5,  // 5: portcullis.v1.ReportTargetRequest.reports:type_name -> portcullis.v1.GrantReport
-	18, // 6: portcullis.v1.ReportTargetRequest.options:type_name -> portcullis.v1.WriteOptions
-	19, // 7: portcullis.v1.ReportTargetResponse.position:type_name -> portcullis.v1.Position
+	16, // 6: portcullis.v1.ReportTargetRequest.options:type_name -> portcullis.v1.WriteOptions
+	17, // 7: portcullis.v1.ReportTargetResponse.position:type_name -> portcullis.v1.Position
 	2,  // 8: portcullis.v1.ListTargetsResponse.targets:type_name -> portcullis.v1.Target
-	19, // 9: portcullis.v1.ListTargetsResponse.position:type_name -> portcullis.v1.Position
-	18, // 10: portcullis.v1.DeleteTargetRequest.options:type_name -> portcullis.v1.WriteOptions
-	19, // 11: portcullis.v1.DeleteTargetResponse.position:type_name -> portcullis.v1.Position
+	17, // 9: portcullis.v1.ListTargetsResponse.position:type_name -> portcullis.v1.Position
+	16, // 10: portcullis.v1.DeleteTargetRequest.options:type_name -> portcullis.v1.WriteOptions
+	17, // 11: portcullis.v1.DeleteTargetResponse.position:type_name -> portcullis.v1.Position
 	14, // 12: portcullis.v1.ListTargetGrantsResponse.grants:type_name -> portcullis.v1.TargetGrant
-	19, // 13: portcullis.v1.ListTargetGrantsResponse.position:type_name -> portcullis.v1.Position
-	20, // 14: portcullis.v1.TargetGrant.grant:type_name -> portcullis.v1.Grant
+	17, // 13: portcullis.v1.ListTargetGrantsResponse.position:type_name -> portcullis.v1.Position
+	18, // 14: portcullis.v1.TargetGrant.grant:type_name -> portcullis.v1.Grant
 	4,  // 15: portcullis.v1.TargetGrant.status:type_name -> portcullis.v1.GrantTarget
 	5,  // 16: portcullis.v1.TargetGrant.report:type_name -> portcullis.v1.GrantReport
-	4,  // 17: portcullis.v1.GetGrantTargetsResponse.targets:type_name -> portcullis.v1.GrantTarget
-	19, // 18: portcullis.v1.GetGrantTargetsResponse.position:type_name -> portcullis.v1.Position
-	6,  // 19: portcullis.v1.Targets.ReportTarget:input_type -> portcullis.v1.ReportTargetRequest
-	8,  // 20: portcullis.v1.Targets.ListTargets:input_type -> portcullis.v1.ListTargetsRequest
-	10, // 21: portcullis.v1.Targets.DeleteTarget:input_type -> portcullis.v1.DeleteTargetRequest
-	12, // 22: portcullis.v1.Targets.ListTargetGrants:input_type -> portcullis.v1.ListTargetGrantsRequest
-	15, // 23: portcullis.v1.Targets.GetGrantTargets:input_type -> portcullis.v1.GetGrantTargetsRequest
-	7,  // 24: portcullis.v1.Targets.ReportTarget:output_type -> portcullis.v1.ReportTargetResponse
-	9,  // 25: portcullis.v1.Targets.ListTargets:output_type -> portcullis.v1.ListTargetsResponse
-	11, // 26: portcullis.v1.Targets.DeleteTarget:output_type -> portcullis.v1.DeleteTargetResponse
-	13, // 27: portcullis.v1.Targets.ListTargetGrants:output_type -> portcullis.v1.ListTargetGrantsResponse
-	16, // 28: portcullis.v1.Targets.GetGrantTargets:output_type -> portcullis.v1.GetGrantTargetsResponse
-	24, // [24:29] is the sub-list for method output_type
-	19, // [19:24] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	6,  // 17: portcullis.v1.Targets.ReportTarget:input_type -> portcullis.v1.ReportTargetRequest
+	8,  // 18: portcullis.v1.Targets.ListTargets:input_type -> portcullis.v1.ListTargetsRequest
+	10, // 19: portcullis.v1.Targets.DeleteTarget:input_type -> portcullis.v1.DeleteTargetRequest
+	12, // 20: portcullis.v1.Targets.ListTargetGrants:input_type -> portcullis.v1.ListTargetGrantsRequest
+	7,  // 21: portcullis.v1.Targets.ReportTarget:output_type -> portcullis.v1.ReportTargetResponse
+	9,  // 22: portcullis.v1.Targets.ListTargets:output_type -> portcullis.v1.ListTargetsResponse
+	11, // 23: portcullis.v1.Targets.DeleteTarget:output_type -> portcullis.v1.DeleteTargetResponse
+	13, // 24: portcullis.v1.Targets.ListTargetGrants:output_type -> portcullis.v1.ListTargetGrantsResponse
+	21, // [21:25] is the sub-list for method output_type
+	17, // [17:21] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_portcullis_v1_targets_proto_init() }
@@ -1254,7 +1141,7 @@ func file_portcullis_v1_targets_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_targets_proto_rawDesc), len(file_portcullis_v1_targets_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   15,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -23,7 +23,6 @@ const (
 	Targets_ListTargets_FullMethodName      = "/portcullis.v1.Targets/ListTargets"
 	Targets_DeleteTarget_FullMethodName     = "/portcullis.v1.Targets/DeleteTarget"
 	Targets_ListTargetGrants_FullMethodName = "/portcullis.v1.Targets/ListTargetGrants"
-	Targets_GetGrantTargets_FullMethodName  = "/portcullis.v1.Targets/GetGrantTargets"
 )
 
 // TargetsClient is the client API for Targets service.
@@ -38,10 +37,8 @@ type TargetsClient interface {
 	ListTargets(ctx context.Context, in *ListTargetsRequest, opts ...grpc.CallOption) (*ListTargetsResponse, error)
 	// Deletes the record of a target. Changes nothing in the outside system.
 	DeleteTarget(ctx context.Context, in *DeleteTargetRequest, opts ...grpc.CallOption) (*DeleteTargetResponse, error)
-	// Lists the grants that may be present in a target.
+	// Lists the grants that may be present in a target, or the state of one grant in each target that mirrors it.
 	ListTargetGrants(ctx context.Context, in *ListTargetGrantsRequest, opts ...grpc.CallOption) (*ListTargetGrantsResponse, error)
-	// Returns the state of a grant in each target that mirrors it. The grant's holder may call this.
-	GetGrantTargets(ctx context.Context, in *GetGrantTargetsRequest, opts ...grpc.CallOption) (*GetGrantTargetsResponse, error)
 }
 
 type targetsClient struct {
@@ -92,16 +89,6 @@ func (c *targetsClient) ListTargetGrants(ctx context.Context, in *ListTargetGran
 	return out, nil
 }
 
-func (c *targetsClient) GetGrantTargets(ctx context.Context, in *GetGrantTargetsRequest, opts ...grpc.CallOption) (*GetGrantTargetsResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(GetGrantTargetsResponse)
-	err := c.cc.Invoke(ctx, Targets_GetGrantTargets_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 // TargetsServer is the server API for Targets service.
 // All implementations must embed UnimplementedTargetsServer
 // for forward compatibility.
@@ -114,10 +101,8 @@ type TargetsServer interface {
 	ListTargets(context.Context, *ListTargetsRequest) (*ListTargetsResponse, error)
 	// Deletes the record of a target. Changes nothing in the outside system.
 	DeleteTarget(context.Context, *DeleteTargetRequest) (*DeleteTargetResponse, error)
-	// Lists the grants that may be present in a target.
+	// Lists the grants that may be present in a target, or the state of one grant in each target that mirrors it.
 	ListTargetGrants(context.Context, *ListTargetGrantsRequest) (*ListTargetGrantsResponse, error)
-	// Returns the state of a grant in each target that mirrors it. The grant's holder may call this.
-	GetGrantTargets(context.Context, *GetGrantTargetsRequest) (*GetGrantTargetsResponse, error)
 	mustEmbedUnimplementedTargetsServer()
 }
 
@@ -139,9 +124,6 @@ func (UnimplementedTargetsServer) DeleteTarget(context.Context, *DeleteTargetReq
 }
 func (UnimplementedTargetsServer) ListTargetGrants(context.Context, *ListTargetGrantsRequest) (*ListTargetGrantsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListTargetGrants not implemented")
-}
-func (UnimplementedTargetsServer) GetGrantTargets(context.Context, *GetGrantTargetsRequest) (*GetGrantTargetsResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method GetGrantTargets not implemented")
 }
 func (UnimplementedTargetsServer) mustEmbedUnimplementedTargetsServer() {}
 func (UnimplementedTargetsServer) testEmbeddedByValue()                 {}
@@ -236,24 +218,6 @@ func _Targets_ListTargetGrants_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Targets_GetGrantTargets_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(GetGrantTargetsRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(TargetsServer).GetGrantTargets(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Targets_GetGrantTargets_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(TargetsServer).GetGrantTargets(ctx, req.(*GetGrantTargetsRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 // Targets_ServiceDesc is the grpc.ServiceDesc for Targets service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -276,10 +240,6 @@ var Targets_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListTargetGrants",
 			Handler:    _Targets_ListTargetGrants_Handler,
-		},
-		{
-			MethodName: "GetGrantTargets",
-			Handler:    _Targets_GetGrantTargets_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -513,7 +513,11 @@ type CreateTenantRequest struct {
 	// The ID of the tenant.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Write options, such as the reason and idempotency key.
-	Options       *WriteOptions `protobuf:"bytes,2,opt,name=options,proto3" json:"options,omitempty"`
+	Options *WriteOptions `protobuf:"bytes,2,opt,name=options,proto3" json:"options,omitempty"`
+	// The name of the shard that owns the tenant. Defaults to the root.
+	Shard string `protobuf:"bytes,3,opt,name=shard,proto3" json:"shard,omitempty"`
+	// Instead of `shard`: selects the shard with the fewest tenants among those that are restricted to exactly this region.
+	Region        string `protobuf:"bytes,4,opt,name=region,proto3" json:"region,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -562,13 +566,29 @@ func (x *CreateTenantRequest) GetOptions() *WriteOptions {
 	return nil
 }
 
+func (x *CreateTenantRequest) GetShard() string {
+	if x != nil {
+		return x.Shard
+	}
+	return ""
+}
+
+func (x *CreateTenantRequest) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
 // The response of `Tenants.CreateTenant`.
 type CreateTenantResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The created tenant.
 	Tenant *Tenant `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// The log position of the write.
-	Position      *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	Position *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	// The name of the tenant's shard.
+	Shard         string `protobuf:"bytes,3,opt,name=shard,proto3" json:"shard,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -615,6 +635,13 @@ func (x *CreateTenantResponse) GetPosition() *Position {
 		return x.Position
 	}
 	return nil
+}
+
+func (x *CreateTenantResponse) GetShard() string {
+	if x != nil {
+		return x.Shard
+	}
+	return ""
 }
 
 // The request for `Tenants.ListTenants`.
@@ -1482,9 +1509,7 @@ func (x *GetConfigurationDigestRequest) GetTenant() string {
 type GetConfigurationDigestResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 64 hexadecimal digits.
-	Digest string `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
-	// Whether the cluster's active version supports `ApplyConfiguration`.
-	CanApply      bool `protobuf:"varint,2,opt,name=can_apply,json=canApply,proto3" json:"can_apply,omitempty"`
+	Digest        string `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1524,13 +1549,6 @@ func (x *GetConfigurationDigestResponse) GetDigest() string {
 		return x.Digest
 	}
 	return ""
-}
-
-func (x *GetConfigurationDigestResponse) GetCanApply() bool {
-	if x != nil {
-		return x.CanApply
-	}
-	return false
 }
 
 // The request for `Tenants.ListAccessChanges`.
@@ -1812,13 +1830,16 @@ const file_portcullis_v1_tenants_proto_rawDesc = "" +
 	"\x06lifted\x18\x03 \x03(\tR\x06lifted\x125\n" +
 	"\aoptions\x18\x04 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"N\n" +
 	"\x17ConfigureTenantResponse\x123\n" +
-	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\\\n" +
+	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\x96\x01\n" +
 	"\x13CreateTenantRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x125\n" +
-	"\aoptions\x18\x02 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"z\n" +
+	"\aoptions\x18\x02 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\x12\x1a\n" +
+	"\x05shard\x18\x03 \x01(\tB\x04\xb8\xf0\"\x0eR\x05shard\x12\x1c\n" +
+	"\x06region\x18\x04 \x01(\tB\x04\xb8\xf0\"\x0eR\x06region\"\x90\x01\n" +
 	"\x14CreateTenantResponse\x12-\n" +
 	"\x06tenant\x18\x01 \x01(\v2\x15.portcullis.v1.TenantR\x06tenant\x123\n" +
-	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\x8e\x01\n" +
+	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\x12\x14\n" +
+	"\x05shard\x18\x03 \x01(\tR\x05shard\"\x8e\x01\n" +
 	"\x12ListTenantsRequest\x12<\n" +
 	"\vconsistency\x18\x01 \x01(\v2\x1a.portcullis.v1.ConsistencyR\vconsistency\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
@@ -1877,10 +1898,9 @@ const file_portcullis_v1_tenants_proto_rawDesc = "" +
 	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"7\n" +
 	"\x1dGetConfigurationDigestRequest\x12\x16\n" +
-	"\x06tenant\x18\x01 \x01(\tR\x06tenant\"U\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\">\n" +
 	"\x1eGetConfigurationDigestResponse\x12\x16\n" +
-	"\x06digest\x18\x01 \x01(\tR\x06digest\x12\x1b\n" +
-	"\tcan_apply\x18\x02 \x01(\bR\bcanApply\"\xae\x01\n" +
+	"\x06digest\x18\x01 \x01(\tR\x06digestJ\x04\b\x02\x10\x03\"\xae\x01\n" +
 	"\x18ListAccessChangesRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12@\n" +
 	"\x06change\x18\x02 \x01(\v2(.portcullis.v1.ApplyConfigurationRequestR\x06change\x128\n" +

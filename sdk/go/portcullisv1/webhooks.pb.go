@@ -23,6 +23,60 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// The form in which events are delivered.
+type CreateWebhookRequest_Format int32
+
+const (
+	// The same as `FORMAT_CLOUDEVENTS`.
+	CreateWebhookRequest_FORMAT_UNSPECIFIED CreateWebhookRequest_Format = 0
+	// Signed CloudEvents.
+	CreateWebhookRequest_FORMAT_CLOUDEVENTS CreateWebhookRequest_Format = 1
+	// Messages to a Slack incoming webhook, which takes neither `secret` nor `confirms`. The URL is stored encrypted, and
+	// is reported as `https://slack.invalid/HOST`.
+	CreateWebhookRequest_FORMAT_SLACK CreateWebhookRequest_Format = 2
+)
+
+// Enum value maps for CreateWebhookRequest_Format.
+var (
+	CreateWebhookRequest_Format_name = map[int32]string{
+		0: "FORMAT_UNSPECIFIED",
+		1: "FORMAT_CLOUDEVENTS",
+		2: "FORMAT_SLACK",
+	}
+	CreateWebhookRequest_Format_value = map[string]int32{
+		"FORMAT_UNSPECIFIED": 0,
+		"FORMAT_CLOUDEVENTS": 1,
+		"FORMAT_SLACK":       2,
+	}
+)
+
+func (x CreateWebhookRequest_Format) Enum() *CreateWebhookRequest_Format {
+	p := new(CreateWebhookRequest_Format)
+	*p = x
+	return p
+}
+
+func (x CreateWebhookRequest_Format) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (CreateWebhookRequest_Format) Descriptor() protoreflect.EnumDescriptor {
+	return file_portcullis_v1_webhooks_proto_enumTypes[0].Descriptor()
+}
+
+func (CreateWebhookRequest_Format) Type() protoreflect.EnumType {
+	return &file_portcullis_v1_webhooks_proto_enumTypes[0]
+}
+
+func (x CreateWebhookRequest_Format) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use CreateWebhookRequest_Format.Descriptor instead.
+func (CreateWebhookRequest_Format) EnumDescriptor() ([]byte, []int) {
+	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{4, 0}
+}
+
 // An HTTP endpoint that receives change events.
 type Webhook struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -563,7 +617,9 @@ type CreateWebhookRequest struct {
 	Confirms bool `protobuf:"varint,7,opt,name=confirms,proto3" json:"confirms,omitempty"`
 	// Write options, such as the reason and preconditions. A repeated idempotency key fails with
 	// `IDEMPOTENCY_KEY_REUSED`, because the original secret cannot be returned.
-	Options       *WriteOptions `protobuf:"bytes,6,opt,name=options,proto3" json:"options,omitempty"`
+	Options *WriteOptions `protobuf:"bytes,6,opt,name=options,proto3" json:"options,omitempty"`
+	// The form in which events are delivered.
+	Format        CreateWebhookRequest_Format `protobuf:"varint,8,opt,name=format,proto3,enum=portcullis.v1.CreateWebhookRequest_Format" json:"format,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -647,89 +703,14 @@ func (x *CreateWebhookRequest) GetOptions() *WriteOptions {
 	return nil
 }
 
-// The request for `Webhooks.CreateSlackWebhook`.
-type CreateSlackWebhookRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The tenant. Defaults to `default`.
-	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// The ID of the webhook.
-	Id string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
-	// The URL of the incoming webhook.
-	Url string `protobuf:"bytes,3,opt,name=url,proto3" json:"url,omitempty"`
-	// The event types to deliver, as in `Webhook.events`. Empty means all types.
-	Events []string `protobuf:"bytes,4,rep,name=events,proto3" json:"events,omitempty"`
-	// Write options, as for `CreateWebhook`.
-	Options       *WriteOptions `protobuf:"bytes,5,opt,name=options,proto3" json:"options,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *CreateSlackWebhookRequest) Reset() {
-	*x = CreateSlackWebhookRequest{}
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[5]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *CreateSlackWebhookRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*CreateSlackWebhookRequest) ProtoMessage() {}
-
-func (x *CreateSlackWebhookRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[5]
+func (x *CreateWebhookRequest) GetFormat() CreateWebhookRequest_Format {
 	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
+		return x.Format
 	}
-	return mi.MessageOf(x)
+	return CreateWebhookRequest_FORMAT_UNSPECIFIED
 }
 
-// Deprecated: Use CreateSlackWebhookRequest.ProtoReflect.Descriptor instead.
-func (*CreateSlackWebhookRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{5}
-}
-
-func (x *CreateSlackWebhookRequest) GetTenant() string {
-	if x != nil {
-		return x.Tenant
-	}
-	return ""
-}
-
-func (x *CreateSlackWebhookRequest) GetId() string {
-	if x != nil {
-		return x.Id
-	}
-	return ""
-}
-
-func (x *CreateSlackWebhookRequest) GetUrl() string {
-	if x != nil {
-		return x.Url
-	}
-	return ""
-}
-
-func (x *CreateSlackWebhookRequest) GetEvents() []string {
-	if x != nil {
-		return x.Events
-	}
-	return nil
-}
-
-func (x *CreateSlackWebhookRequest) GetOptions() *WriteOptions {
-	if x != nil {
-		return x.Options
-	}
-	return nil
-}
-
-// The response of `Webhooks.CreateWebhook` and `Webhooks.CreateSlackWebhook`.
+// The response of `Webhooks.CreateWebhook`.
 type CreateWebhookResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The created webhook.
@@ -744,7 +725,7 @@ type CreateWebhookResponse struct {
 
 func (x *CreateWebhookResponse) Reset() {
 	*x = CreateWebhookResponse{}
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[6]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -756,7 +737,7 @@ func (x *CreateWebhookResponse) String() string {
 func (*CreateWebhookResponse) ProtoMessage() {}
 
 func (x *CreateWebhookResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[6]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -769,7 +750,7 @@ func (x *CreateWebhookResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateWebhookResponse.ProtoReflect.Descriptor instead.
 func (*CreateWebhookResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{6}
+	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CreateWebhookResponse) GetWebhook() *Webhook {
@@ -806,7 +787,7 @@ type GetWebhookRequest struct {
 
 func (x *GetWebhookRequest) Reset() {
 	*x = GetWebhookRequest{}
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[7]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -818,7 +799,7 @@ func (x *GetWebhookRequest) String() string {
 func (*GetWebhookRequest) ProtoMessage() {}
 
 func (x *GetWebhookRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[7]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -831,7 +812,7 @@ func (x *GetWebhookRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetWebhookRequest.ProtoReflect.Descriptor instead.
 func (*GetWebhookRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{7}
+	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *GetWebhookRequest) GetTenant() string {
@@ -861,7 +842,7 @@ type GetWebhookResponse struct {
 
 func (x *GetWebhookResponse) Reset() {
 	*x = GetWebhookResponse{}
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[8]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -873,7 +854,7 @@ func (x *GetWebhookResponse) String() string {
 func (*GetWebhookResponse) ProtoMessage() {}
 
 func (x *GetWebhookResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[8]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -886,7 +867,7 @@ func (x *GetWebhookResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetWebhookResponse.ProtoReflect.Descriptor instead.
 func (*GetWebhookResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{8}
+	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetWebhookResponse) GetWebhook() *Webhook {
@@ -914,7 +895,7 @@ type ListWebhooksRequest struct {
 
 func (x *ListWebhooksRequest) Reset() {
 	*x = ListWebhooksRequest{}
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[9]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -926,7 +907,7 @@ func (x *ListWebhooksRequest) String() string {
 func (*ListWebhooksRequest) ProtoMessage() {}
 
 func (x *ListWebhooksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[9]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -939,7 +920,7 @@ func (x *ListWebhooksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWebhooksRequest.ProtoReflect.Descriptor instead.
 func (*ListWebhooksRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{9}
+	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListWebhooksRequest) GetTenant() string {
@@ -962,7 +943,7 @@ type ListWebhooksResponse struct {
 
 func (x *ListWebhooksResponse) Reset() {
 	*x = ListWebhooksResponse{}
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[10]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -974,7 +955,7 @@ func (x *ListWebhooksResponse) String() string {
 func (*ListWebhooksResponse) ProtoMessage() {}
 
 func (x *ListWebhooksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[10]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -987,7 +968,7 @@ func (x *ListWebhooksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWebhooksResponse.ProtoReflect.Descriptor instead.
 func (*ListWebhooksResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{10}
+	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListWebhooksResponse) GetWebhooks() []*Webhook {
@@ -1019,7 +1000,7 @@ type DeleteWebhookRequest struct {
 
 func (x *DeleteWebhookRequest) Reset() {
 	*x = DeleteWebhookRequest{}
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[11]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1031,7 +1012,7 @@ func (x *DeleteWebhookRequest) String() string {
 func (*DeleteWebhookRequest) ProtoMessage() {}
 
 func (x *DeleteWebhookRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[11]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1044,7 +1025,7 @@ func (x *DeleteWebhookRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteWebhookRequest.ProtoReflect.Descriptor instead.
 func (*DeleteWebhookRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{11}
+	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *DeleteWebhookRequest) GetTenant() string {
@@ -1079,7 +1060,7 @@ type DeleteWebhookResponse struct {
 
 func (x *DeleteWebhookResponse) Reset() {
 	*x = DeleteWebhookResponse{}
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[12]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1091,7 +1072,7 @@ func (x *DeleteWebhookResponse) String() string {
 func (*DeleteWebhookResponse) ProtoMessage() {}
 
 func (x *DeleteWebhookResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[12]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1104,7 +1085,7 @@ func (x *DeleteWebhookResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteWebhookResponse.ProtoReflect.Descriptor instead.
 func (*DeleteWebhookResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{12}
+	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *DeleteWebhookResponse) GetPosition() *Position {
@@ -1127,7 +1108,7 @@ type TestWebhookRequest struct {
 
 func (x *TestWebhookRequest) Reset() {
 	*x = TestWebhookRequest{}
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[13]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1139,7 +1120,7 @@ func (x *TestWebhookRequest) String() string {
 func (*TestWebhookRequest) ProtoMessage() {}
 
 func (x *TestWebhookRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[13]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1152,7 +1133,7 @@ func (x *TestWebhookRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestWebhookRequest.ProtoReflect.Descriptor instead.
 func (*TestWebhookRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{13}
+	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TestWebhookRequest) GetTenant() string {
@@ -1182,7 +1163,7 @@ type TestWebhookResponse struct {
 
 func (x *TestWebhookResponse) Reset() {
 	*x = TestWebhookResponse{}
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[14]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1194,7 +1175,7 @@ func (x *TestWebhookResponse) String() string {
 func (*TestWebhookResponse) ProtoMessage() {}
 
 func (x *TestWebhookResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[14]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1207,7 +1188,7 @@ func (x *TestWebhookResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestWebhookResponse.ProtoReflect.Descriptor instead.
 func (*TestWebhookResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{14}
+	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TestWebhookResponse) GetEventId() string {
@@ -1241,7 +1222,7 @@ type ListDeadLettersRequest struct {
 
 func (x *ListDeadLettersRequest) Reset() {
 	*x = ListDeadLettersRequest{}
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[15]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1253,7 +1234,7 @@ func (x *ListDeadLettersRequest) String() string {
 func (*ListDeadLettersRequest) ProtoMessage() {}
 
 func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[15]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1266,7 +1247,7 @@ func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{15}
+	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListDeadLettersRequest) GetTenant() string {
@@ -1312,7 +1293,7 @@ type ListDeadLettersResponse struct {
 
 func (x *ListDeadLettersResponse) Reset() {
 	*x = ListDeadLettersResponse{}
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[16]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1324,7 +1305,7 @@ func (x *ListDeadLettersResponse) String() string {
 func (*ListDeadLettersResponse) ProtoMessage() {}
 
 func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[16]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1337,7 +1318,7 @@ func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{16}
+	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListDeadLettersResponse) GetDeadLetters() []*DeadLetter {
@@ -1378,7 +1359,7 @@ type RedeliverEventsRequest struct {
 
 func (x *RedeliverEventsRequest) Reset() {
 	*x = RedeliverEventsRequest{}
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[17]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1390,7 +1371,7 @@ func (x *RedeliverEventsRequest) String() string {
 func (*RedeliverEventsRequest) ProtoMessage() {}
 
 func (x *RedeliverEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[17]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1403,7 +1384,7 @@ func (x *RedeliverEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedeliverEventsRequest.ProtoReflect.Descriptor instead.
 func (*RedeliverEventsRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{17}
+	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RedeliverEventsRequest) GetTenant() string {
@@ -1447,7 +1428,7 @@ type RedeliverEventsResponse struct {
 
 func (x *RedeliverEventsResponse) Reset() {
 	*x = RedeliverEventsResponse{}
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[18]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1459,7 +1440,7 @@ func (x *RedeliverEventsResponse) String() string {
 func (*RedeliverEventsResponse) ProtoMessage() {}
 
 func (x *RedeliverEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[18]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1472,7 +1453,7 @@ func (x *RedeliverEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedeliverEventsResponse.ProtoReflect.Descriptor instead.
 func (*RedeliverEventsResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{18}
+	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RedeliverEventsResponse) GetEvents() uint64 {
@@ -1508,7 +1489,7 @@ type RotateWebhookSecretRequest struct {
 
 func (x *RotateWebhookSecretRequest) Reset() {
 	*x = RotateWebhookSecretRequest{}
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[19]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1520,7 +1501,7 @@ func (x *RotateWebhookSecretRequest) String() string {
 func (*RotateWebhookSecretRequest) ProtoMessage() {}
 
 func (x *RotateWebhookSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[19]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1533,7 +1514,7 @@ func (x *RotateWebhookSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateWebhookSecretRequest.ProtoReflect.Descriptor instead.
 func (*RotateWebhookSecretRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{19}
+	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RotateWebhookSecretRequest) GetTenant() string {
@@ -1584,7 +1565,7 @@ type RotateWebhookSecretResponse struct {
 
 func (x *RotateWebhookSecretResponse) Reset() {
 	*x = RotateWebhookSecretResponse{}
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[20]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1596,7 +1577,7 @@ func (x *RotateWebhookSecretResponse) String() string {
 func (*RotateWebhookSecretResponse) ProtoMessage() {}
 
 func (x *RotateWebhookSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_webhooks_proto_msgTypes[20]
+	mi := &file_portcullis_v1_webhooks_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1609,7 +1590,7 @@ func (x *RotateWebhookSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateWebhookSecretResponse.ProtoReflect.Descriptor instead.
 func (*RotateWebhookSecretResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{20}
+	return file_portcullis_v1_webhooks_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RotateWebhookSecretResponse) GetSecret() string {
@@ -1670,7 +1651,7 @@ const file_portcullis_v1_webhooks_proto_rawDesc = "" +
 	"\x04rule\x18\x01 \x01(\tR\x04rule\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x12\n" +
 	"\x04with\x18\x03 \x01(\tR\x04with\x12\x14\n" +
-	"\x05times\x18\x04 \x01(\x04R\x05times\"\xd3\x01\n" +
+	"\x05times\x18\x04 \x01(\x04R\x05times\"\xe9\x02\n" +
 	"\x14CreateWebhookRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x10\n" +
@@ -1678,13 +1659,12 @@ const file_portcullis_v1_webhooks_proto_rawDesc = "" +
 	"\x06events\x18\x04 \x03(\tR\x06events\x12\x16\n" +
 	"\x06secret\x18\x05 \x01(\tR\x06secret\x12\x1a\n" +
 	"\bconfirms\x18\a \x01(\bR\bconfirms\x125\n" +
-	"\aoptions\x18\x06 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"\xa4\x01\n" +
-	"\x19CreateSlackWebhookRequest\x12\x16\n" +
-	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\tR\x02id\x12\x10\n" +
-	"\x03url\x18\x03 \x01(\tR\x03url\x12\x16\n" +
-	"\x06events\x18\x04 \x03(\tR\x06events\x125\n" +
-	"\aoptions\x18\x05 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"\x96\x01\n" +
+	"\aoptions\x18\x06 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\x12H\n" +
+	"\x06format\x18\b \x01(\x0e2*.portcullis.v1.CreateWebhookRequest.FormatB\x04\xb8\xf0\"\x0eR\x06format\"J\n" +
+	"\x06Format\x12\x16\n" +
+	"\x12FORMAT_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12FORMAT_CLOUDEVENTS\x10\x01\x12\x10\n" +
+	"\fFORMAT_SLACK\x10\x02\"\x96\x01\n" +
 	"\x15CreateWebhookResponse\x120\n" +
 	"\awebhook\x18\x01 \x01(\v2\x16.portcullis.v1.WebhookR\awebhook\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\tR\x06secret\x123\n" +
@@ -1738,10 +1718,9 @@ const file_portcullis_v1_webhooks_proto_rawDesc = "" +
 	"\aoptions\x18\x05 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"j\n" +
 	"\x1bRotateWebhookSecretResponse\x12\x16\n" +
 	"\x06secret\x18\x01 \x01(\tR\x06secret\x123\n" +
-	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\x92\a\n" +
+	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xa6\x06\n" +
 	"\bWebhooks\x12`\n" +
-	"\rCreateWebhook\x12#.portcullis.v1.CreateWebhookRequest\x1a$.portcullis.v1.CreateWebhookResponse\"\x04\xb8\xf0\"\x04\x12j\n" +
-	"\x12CreateSlackWebhook\x12(.portcullis.v1.CreateSlackWebhookRequest\x1a$.portcullis.v1.CreateWebhookResponse\"\x04\xb8\xf0\"\x04\x12W\n" +
+	"\rCreateWebhook\x12#.portcullis.v1.CreateWebhookRequest\x1a$.portcullis.v1.CreateWebhookResponse\"\x04\xb8\xf0\"\x04\x12W\n" +
 	"\n" +
 	"GetWebhook\x12 .portcullis.v1.GetWebhookRequest\x1a!.portcullis.v1.GetWebhookResponse\"\x04\xb8\xf0\"\x01\x12]\n" +
 	"\fListWebhooks\x12\".portcullis.v1.ListWebhooksRequest\x1a#.portcullis.v1.ListWebhooksResponse\"\x04\xb8\xf0\"\x01\x12`\n" +
@@ -1763,14 +1742,15 @@ func file_portcullis_v1_webhooks_proto_rawDescGZIP() []byte {
 	return file_portcullis_v1_webhooks_proto_rawDescData
 }
 
-var file_portcullis_v1_webhooks_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_portcullis_v1_webhooks_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_portcullis_v1_webhooks_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_portcullis_v1_webhooks_proto_goTypes = []any{
-	(*Webhook)(nil),                     // 0: portcullis.v1.Webhook
-	(*DeadLetter)(nil),                  // 1: portcullis.v1.DeadLetter
-	(*EventData)(nil),                   // 2: portcullis.v1.EventData
-	(*Alert)(nil),                       // 3: portcullis.v1.Alert
-	(*CreateWebhookRequest)(nil),        // 4: portcullis.v1.CreateWebhookRequest
-	(*CreateSlackWebhookRequest)(nil),   // 5: portcullis.v1.CreateSlackWebhookRequest
+	(CreateWebhookRequest_Format)(0),    // 0: portcullis.v1.CreateWebhookRequest.Format
+	(*Webhook)(nil),                     // 1: portcullis.v1.Webhook
+	(*DeadLetter)(nil),                  // 2: portcullis.v1.DeadLetter
+	(*EventData)(nil),                   // 3: portcullis.v1.EventData
+	(*Alert)(nil),                       // 4: portcullis.v1.Alert
+	(*CreateWebhookRequest)(nil),        // 5: portcullis.v1.CreateWebhookRequest
 	(*CreateWebhookResponse)(nil),       // 6: portcullis.v1.CreateWebhookResponse
 	(*GetWebhookRequest)(nil),           // 7: portcullis.v1.GetWebhookRequest
 	(*GetWebhookResponse)(nil),          // 8: portcullis.v1.GetWebhookResponse
@@ -1804,44 +1784,42 @@ var file_portcullis_v1_webhooks_proto_depIdxs = []int32{
 	25, // 4: portcullis.v1.EventData.role:type_name -> portcullis.v1.Role
 	26, // 5: portcullis.v1.EventData.request:type_name -> portcullis.v1.AccessRequest
 	27, // 6: portcullis.v1.EventData.lock:type_name -> portcullis.v1.Lock
-	3,  // 7: portcullis.v1.EventData.alert:type_name -> portcullis.v1.Alert
+	4,  // 7: portcullis.v1.EventData.alert:type_name -> portcullis.v1.Alert
 	28, // 8: portcullis.v1.CreateWebhookRequest.options:type_name -> portcullis.v1.WriteOptions
-	28, // 9: portcullis.v1.CreateSlackWebhookRequest.options:type_name -> portcullis.v1.WriteOptions
-	0,  // 10: portcullis.v1.CreateWebhookResponse.webhook:type_name -> portcullis.v1.Webhook
+	0,  // 9: portcullis.v1.CreateWebhookRequest.format:type_name -> portcullis.v1.CreateWebhookRequest.Format
+	1,  // 10: portcullis.v1.CreateWebhookResponse.webhook:type_name -> portcullis.v1.Webhook
 	23, // 11: portcullis.v1.CreateWebhookResponse.position:type_name -> portcullis.v1.Position
-	0,  // 12: portcullis.v1.GetWebhookResponse.webhook:type_name -> portcullis.v1.Webhook
+	1,  // 12: portcullis.v1.GetWebhookResponse.webhook:type_name -> portcullis.v1.Webhook
 	23, // 13: portcullis.v1.GetWebhookResponse.position:type_name -> portcullis.v1.Position
-	0,  // 14: portcullis.v1.ListWebhooksResponse.webhooks:type_name -> portcullis.v1.Webhook
+	1,  // 14: portcullis.v1.ListWebhooksResponse.webhooks:type_name -> portcullis.v1.Webhook
 	23, // 15: portcullis.v1.ListWebhooksResponse.position:type_name -> portcullis.v1.Position
 	28, // 16: portcullis.v1.DeleteWebhookRequest.options:type_name -> portcullis.v1.WriteOptions
 	23, // 17: portcullis.v1.DeleteWebhookResponse.position:type_name -> portcullis.v1.Position
-	1,  // 18: portcullis.v1.ListDeadLettersResponse.dead_letters:type_name -> portcullis.v1.DeadLetter
+	2,  // 18: portcullis.v1.ListDeadLettersResponse.dead_letters:type_name -> portcullis.v1.DeadLetter
 	23, // 19: portcullis.v1.ListDeadLettersResponse.position:type_name -> portcullis.v1.Position
 	28, // 20: portcullis.v1.RedeliverEventsRequest.options:type_name -> portcullis.v1.WriteOptions
 	23, // 21: portcullis.v1.RedeliverEventsResponse.position:type_name -> portcullis.v1.Position
 	29, // 22: portcullis.v1.RotateWebhookSecretRequest.overlap:type_name -> google.protobuf.Duration
 	28, // 23: portcullis.v1.RotateWebhookSecretRequest.options:type_name -> portcullis.v1.WriteOptions
 	23, // 24: portcullis.v1.RotateWebhookSecretResponse.position:type_name -> portcullis.v1.Position
-	4,  // 25: portcullis.v1.Webhooks.CreateWebhook:input_type -> portcullis.v1.CreateWebhookRequest
-	5,  // 26: portcullis.v1.Webhooks.CreateSlackWebhook:input_type -> portcullis.v1.CreateSlackWebhookRequest
-	7,  // 27: portcullis.v1.Webhooks.GetWebhook:input_type -> portcullis.v1.GetWebhookRequest
-	9,  // 28: portcullis.v1.Webhooks.ListWebhooks:input_type -> portcullis.v1.ListWebhooksRequest
-	11, // 29: portcullis.v1.Webhooks.DeleteWebhook:input_type -> portcullis.v1.DeleteWebhookRequest
-	13, // 30: portcullis.v1.Webhooks.TestWebhook:input_type -> portcullis.v1.TestWebhookRequest
-	15, // 31: portcullis.v1.Webhooks.ListDeadLetters:input_type -> portcullis.v1.ListDeadLettersRequest
-	17, // 32: portcullis.v1.Webhooks.RedeliverEvents:input_type -> portcullis.v1.RedeliverEventsRequest
-	19, // 33: portcullis.v1.Webhooks.RotateWebhookSecret:input_type -> portcullis.v1.RotateWebhookSecretRequest
-	6,  // 34: portcullis.v1.Webhooks.CreateWebhook:output_type -> portcullis.v1.CreateWebhookResponse
-	6,  // 35: portcullis.v1.Webhooks.CreateSlackWebhook:output_type -> portcullis.v1.CreateWebhookResponse
-	8,  // 36: portcullis.v1.Webhooks.GetWebhook:output_type -> portcullis.v1.GetWebhookResponse
-	10, // 37: portcullis.v1.Webhooks.ListWebhooks:output_type -> portcullis.v1.ListWebhooksResponse
-	12, // 38: portcullis.v1.Webhooks.DeleteWebhook:output_type -> portcullis.v1.DeleteWebhookResponse
-	14, // 39: portcullis.v1.Webhooks.TestWebhook:output_type -> portcullis.v1.TestWebhookResponse
-	16, // 40: portcullis.v1.Webhooks.ListDeadLetters:output_type -> portcullis.v1.ListDeadLettersResponse
-	18, // 41: portcullis.v1.Webhooks.RedeliverEvents:output_type -> portcullis.v1.RedeliverEventsResponse
-	20, // 42: portcullis.v1.Webhooks.RotateWebhookSecret:output_type -> portcullis.v1.RotateWebhookSecretResponse
-	34, // [34:43] is the sub-list for method output_type
-	25, // [25:34] is the sub-list for method input_type
+	5,  // 25: portcullis.v1.Webhooks.CreateWebhook:input_type -> portcullis.v1.CreateWebhookRequest
+	7,  // 26: portcullis.v1.Webhooks.GetWebhook:input_type -> portcullis.v1.GetWebhookRequest
+	9,  // 27: portcullis.v1.Webhooks.ListWebhooks:input_type -> portcullis.v1.ListWebhooksRequest
+	11, // 28: portcullis.v1.Webhooks.DeleteWebhook:input_type -> portcullis.v1.DeleteWebhookRequest
+	13, // 29: portcullis.v1.Webhooks.TestWebhook:input_type -> portcullis.v1.TestWebhookRequest
+	15, // 30: portcullis.v1.Webhooks.ListDeadLetters:input_type -> portcullis.v1.ListDeadLettersRequest
+	17, // 31: portcullis.v1.Webhooks.RedeliverEvents:input_type -> portcullis.v1.RedeliverEventsRequest
+	19, // 32: portcullis.v1.Webhooks.RotateWebhookSecret:input_type -> portcullis.v1.RotateWebhookSecretRequest
+	6,  // 33: portcullis.v1.Webhooks.CreateWebhook:output_type -> portcullis.v1.CreateWebhookResponse
+	8,  // 34: portcullis.v1.Webhooks.GetWebhook:output_type -> portcullis.v1.GetWebhookResponse
+	10, // 35: portcullis.v1.Webhooks.ListWebhooks:output_type -> portcullis.v1.ListWebhooksResponse
+	12, // 36: portcullis.v1.Webhooks.DeleteWebhook:output_type -> portcullis.v1.DeleteWebhookResponse
+	14, // 37: portcullis.v1.Webhooks.TestWebhook:output_type -> portcullis.v1.TestWebhookResponse
+	16, // 38: portcullis.v1.Webhooks.ListDeadLetters:output_type -> portcullis.v1.ListDeadLettersResponse
+	18, // 39: portcullis.v1.Webhooks.RedeliverEvents:output_type -> portcullis.v1.RedeliverEventsResponse
+	20, // 40: portcullis.v1.Webhooks.RotateWebhookSecret:output_type -> portcullis.v1.RotateWebhookSecretResponse
+	33, // [33:41] is the sub-list for method output_type
+	25, // [25:33] is the sub-list for method input_type
 	25, // [25:25] is the sub-list for extension type_name
 	25, // [25:25] is the sub-list for extension extendee
 	0,  // [0:25] is the sub-list for field type_name
@@ -1870,13 +1848,14 @@ func file_portcullis_v1_webhooks_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_webhooks_proto_rawDesc), len(file_portcullis_v1_webhooks_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   21,
+			NumEnums:      1,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_portcullis_v1_webhooks_proto_goTypes,
 		DependencyIndexes: file_portcullis_v1_webhooks_proto_depIdxs,
+		EnumInfos:         file_portcullis_v1_webhooks_proto_enumTypes,
 		MessageInfos:      file_portcullis_v1_webhooks_proto_msgTypes,
 	}.Build()
 	File_portcullis_v1_webhooks_proto = out.File

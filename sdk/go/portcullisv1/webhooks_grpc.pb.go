@@ -20,7 +20,6 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	Webhooks_CreateWebhook_FullMethodName       = "/portcullis.v1.Webhooks/CreateWebhook"
-	Webhooks_CreateSlackWebhook_FullMethodName  = "/portcullis.v1.Webhooks/CreateSlackWebhook"
 	Webhooks_GetWebhook_FullMethodName          = "/portcullis.v1.Webhooks/GetWebhook"
 	Webhooks_ListWebhooks_FullMethodName        = "/portcullis.v1.Webhooks/ListWebhooks"
 	Webhooks_DeleteWebhook_FullMethodName       = "/portcullis.v1.Webhooks/DeleteWebhook"
@@ -38,9 +37,6 @@ const (
 type WebhooksClient interface {
 	// Creates a webhook that receives subsequent events. If no secret is given, one is generated and returned only once.
 	CreateWebhook(ctx context.Context, in *CreateWebhookRequest, opts ...grpc.CallOption) (*CreateWebhookResponse, error)
-	// Creates a webhook that posts subsequent events as messages to a Slack incoming webhook. The URL is stored encrypted, and
-	// is reported as `https://slack.invalid/HOST`.
-	CreateSlackWebhook(ctx context.Context, in *CreateSlackWebhookRequest, opts ...grpc.CallOption) (*CreateWebhookResponse, error)
 	// Returns a webhook, without its secret.
 	GetWebhook(ctx context.Context, in *GetWebhookRequest, opts ...grpc.CallOption) (*GetWebhookResponse, error)
 	// Lists the webhooks of a tenant, without their secrets.
@@ -69,16 +65,6 @@ func (c *webhooksClient) CreateWebhook(ctx context.Context, in *CreateWebhookReq
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CreateWebhookResponse)
 	err := c.cc.Invoke(ctx, Webhooks_CreateWebhook_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *webhooksClient) CreateSlackWebhook(ctx context.Context, in *CreateSlackWebhookRequest, opts ...grpc.CallOption) (*CreateWebhookResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(CreateWebhookResponse)
-	err := c.cc.Invoke(ctx, Webhooks_CreateSlackWebhook_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -163,9 +149,6 @@ func (c *webhooksClient) RotateWebhookSecret(ctx context.Context, in *RotateWebh
 type WebhooksServer interface {
 	// Creates a webhook that receives subsequent events. If no secret is given, one is generated and returned only once.
 	CreateWebhook(context.Context, *CreateWebhookRequest) (*CreateWebhookResponse, error)
-	// Creates a webhook that posts subsequent events as messages to a Slack incoming webhook. The URL is stored encrypted, and
-	// is reported as `https://slack.invalid/HOST`.
-	CreateSlackWebhook(context.Context, *CreateSlackWebhookRequest) (*CreateWebhookResponse, error)
 	// Returns a webhook, without its secret.
 	GetWebhook(context.Context, *GetWebhookRequest) (*GetWebhookResponse, error)
 	// Lists the webhooks of a tenant, without their secrets.
@@ -192,9 +175,6 @@ type UnimplementedWebhooksServer struct{}
 
 func (UnimplementedWebhooksServer) CreateWebhook(context.Context, *CreateWebhookRequest) (*CreateWebhookResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CreateWebhook not implemented")
-}
-func (UnimplementedWebhooksServer) CreateSlackWebhook(context.Context, *CreateSlackWebhookRequest) (*CreateWebhookResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method CreateSlackWebhook not implemented")
 }
 func (UnimplementedWebhooksServer) GetWebhook(context.Context, *GetWebhookRequest) (*GetWebhookResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetWebhook not implemented")
@@ -252,24 +232,6 @@ func _Webhooks_CreateWebhook_Handler(srv interface{}, ctx context.Context, dec f
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(WebhooksServer).CreateWebhook(ctx, req.(*CreateWebhookRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Webhooks_CreateSlackWebhook_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(CreateSlackWebhookRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(WebhooksServer).CreateSlackWebhook(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Webhooks_CreateSlackWebhook_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(WebhooksServer).CreateSlackWebhook(ctx, req.(*CreateSlackWebhookRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -410,10 +372,6 @@ var Webhooks_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CreateWebhook",
 			Handler:    _Webhooks_CreateWebhook_Handler,
-		},
-		{
-			MethodName: "CreateSlackWebhook",
-			Handler:    _Webhooks_CreateSlackWebhook_Handler,
 		},
 		{
 			MethodName: "GetWebhook",
