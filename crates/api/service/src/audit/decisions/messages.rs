@@ -44,7 +44,7 @@ pub(super) fn decision(Found { time, node, number, recorded }: Found) -> v1::Log
 /// The count of dropped decisions covers all tenants, so only some callers may see it.
 pub(super) fn gap(Gap { node, period, cause }: Gap, shows_count: bool) -> v1::DecisionGap {
     let (name, description) = match cause {
-        Cause::Unreachable => ("unreachable", "the node did not answer, or runs an earlier release: ask again later"),
+        Cause::Unreachable => ("unreachable", "the node did not answer: ask again later"),
         Cause::Removed => ("removed", "the node has left the shard, and its log with it"),
         Cause::Pruned => ("pruned", "the files have been deleted: see `decision-log-days` and `decision-log-mib`"),
         Cause::OlderFormat => {
