@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
-use portcullis_client::{Certificate, Client, Credential, Options, Trust};
+use portcullis_client::{Certificate, Client, Credential, Options, TrustBundle};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -38,7 +38,7 @@ pub struct Node {
     flags: Vec<String>,
     client: Client,
     /// The trust bundle of the node's clients, if they use TLS.
-    trust: Option<Trust>,
+    trust: Option<TrustBundle>,
     credential: Option<Credential>,
     process: Option<Child>,
     paused: bool,
@@ -116,14 +116,14 @@ impl Node {
     }
 
     /// Makes the node's clients connect over TLS.
-    pub(crate) fn set_trust(&mut self, trust: Trust) -> anyhow::Result<()> {
+    pub(crate) fn set_trust(&mut self, trust: TrustBundle) -> anyhow::Result<()> {
         self.trust = Some(trust);
         self.client = self.client_within(CALL_TIMEOUT)?;
         Ok(())
     }
 
     /// Returns the trust bundle of the node's clients.
-    pub(crate) fn trust(&self) -> Option<Trust> {
+    pub(crate) fn trust(&self) -> Option<TrustBundle> {
         self.trust.clone()
     }
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::Context;
-use portcullis_client::{Credential, Trust, v1};
+use portcullis_client::{Credential, TrustBundle, v1};
 
 use crate::cluster::{Cluster, WAIT_TIMEOUT};
 use crate::wait;
@@ -33,7 +33,7 @@ impl Cluster {
             Ok(std::fs::read_to_string(&authorities).ok().filter(|pem| pem.ends_with("-----END CERTIFICATE-----\n")))
         })
         .await?;
-        cluster.node_mut(1).set_trust(Trust::Authorities(pem))?;
+        cluster.node_mut(1).set_trust(TrustBundle::Authorities(pem))?;
         cluster.until_answers(1).await?;
         let admin = if flags.contains(&"--insecure") { String::new() } else { "user:root".to_owned() };
         let api_key = cluster.client(1).init(v1::InitRequest { admin }).await?.api_key;
@@ -97,7 +97,7 @@ impl Cluster {
     /// Makes a node's clients trust the certificate authorities that the node currently trusts.
     pub fn reload_trust_bundle(&mut self, id: u64) -> anyhow::Result<()> {
         let pem = std::fs::read_to_string(self.authorities(id))?;
-        self.node_mut(id).set_trust(Trust::Authorities(pem))
+        self.node_mut(id).set_trust(TrustBundle::Authorities(pem))
     }
 
     /// Returns the path of the CA certificates that a node publishes for its clients.

@@ -23,7 +23,7 @@ use crate::forwarded::TenantKey;
 use crate::identity::Identities;
 use crate::node::Node;
 use crate::non_empty::{EmptyValue, non_empty};
-use crate::tls::Trust;
+use crate::tls::TrustBundle;
 
 /// The default of [`Options::timeout`].
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
@@ -43,7 +43,7 @@ pub struct Options {
     /// The subject that calls act on behalf of. On a listener without authentication, calls run as this subject.
     pub run_as: Option<Subject>,
     /// The trust bundle for verifying nodes. `None` connects without TLS and does not authenticate the server.
-    pub trust: Option<Trust>,
+    pub trust: Option<TrustBundle>,
     /// The credential sent with each call. Requires TLS.
     pub credential: Option<Credential>,
     /// The client certificate presented to each node. Requires TLS.

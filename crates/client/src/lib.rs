@@ -60,8 +60,5 @@ pub use error::{Error, Kind, OptionsError};
 pub use non_empty::{EmptyValue, Filter, non_empty};
 pub use portcullis_model::{Guard, ObjectKey, escape_id};
 pub use portcullis_wire::{FieldMask, only_if, v1};
-pub use tls::{TlsError, Trust};
+pub use tls::{TlsError, TrustBundle};
 pub use watch::Watch;
-
-/// The standard name of [`Trust`].
-pub type TrustBundle = Trust;

@@ -181,7 +181,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::Trust;
+    use crate::TrustBundle;
 
     #[tokio::test]
     async fn an_unreachable_node_is_reported_once_until_it_answers() {
@@ -197,7 +197,7 @@ mod tests {
     #[tokio::test]
     async fn a_node_at_one_address_keeps_the_name_of_its_host_for_tls() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let connector = Trust::Fingerprint(Fingerprint([0; 32])).connector(None).unwrap();
+        let connector = TrustBundle::Fingerprint(Fingerprint([0; 32])).connector(None).unwrap();
         let node = Node::new("localhost:1", Some(connector)).unwrap().at(listener.local_addr().unwrap());
         let mut cluster = ClusterClient::new(node.channel.clone());
         let client_hello = async {

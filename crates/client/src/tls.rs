@@ -33,7 +33,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How a client verifies a node's certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Trust {
+pub enum TrustBundle {
     /// Trusts a certificate that is valid for the host and signed by one of these certificate authorities, given in
     /// PEM.
     Authorities(String),
@@ -78,7 +78,7 @@ impl Certificate {
     }
 }
 
-impl Trust {
+impl TrustBundle {
     pub(crate) fn connector(&self, own: Option<&Certificate>) -> Result<Connector, TlsError> {
         let unusable = |error: Error| TlsError::Unusable(error.to_string());
         let builder =
@@ -214,11 +214,11 @@ mod tests {
     #[test]
     fn an_invalid_trust_bundle_is_rejected_with_a_reason() {
         let refused =
-            |pem: &str| Trust::Authorities(pem.to_owned()).connector(None).err().map(|error| error.to_string());
+            |pem: &str| TrustBundle::Authorities(pem.to_owned()).connector(None).err().map(|error| error.to_string());
         assert!(refused("").unwrap().contains("there is no certificate"));
         assert!(refused("hunter2").unwrap().contains("there is no certificate"));
         let broken = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
         assert!(refused(broken).unwrap().starts_with("invalid trust bundle: "));
-        assert!(Trust::Fingerprint(Fingerprint([0; 32])).connector(None).is_ok());
+        assert!(TrustBundle::Fingerprint(Fingerprint([0; 32])).connector(None).is_ok());
     }
 }

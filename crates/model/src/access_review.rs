@@ -19,7 +19,7 @@ pub struct AccessReview {
     /// The deadline for decisions.
     pub due: Timestamp,
     /// The outcome for grants that are undecided at the deadline.
-    pub unanswered: Fate,
+    pub unanswered: ReviewOutcome,
     /// The reason for the review.
     pub reason: Option<Reason>,
     /// The actor that created the review.
@@ -63,7 +63,7 @@ pub enum AccessReviewState {
 
 /// The review outcome for a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Fate {
+pub enum ReviewOutcome {
     /// The grant is kept unchanged.
     Keep,
     /// The grant is revoked.
@@ -85,7 +85,7 @@ pub struct ReviewedGrant {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReviewDecision {
     /// The outcome for the grant.
-    pub fate: Fate,
+    pub fate: ReviewOutcome,
     /// The reviewer.
     pub by: Actor,
     /// The time of the decision.

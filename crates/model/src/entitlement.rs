@@ -32,7 +32,7 @@ pub struct Policy {
     /// The eligible subjects. Both the requester and the beneficiary must be among them.
     pub who: BTreeSet<Subject>,
     /// The limits on the duration of one request.
-    pub duration: Span,
+    pub duration: DurationLimits,
     /// The maximum total duration, including renewals.
     pub total_ms: u64,
     /// The approval steps, in order. If there are none, no approval is needed.
@@ -60,12 +60,12 @@ pub struct Policy {
     /// The recurring windows in which the role may be held.
     pub schedule: Option<Schedule>,
     /// The policy for live grants that the entitlement stops covering when it is changed.
-    pub narrowed: Narrowed,
+    pub narrowed: NarrowingPolicy,
 }
 
 /// The limits on the duration of one request, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Span {
+pub struct DurationLimits {
     /// The minimum duration.
     pub least_ms: u64,
     /// The default duration.
@@ -87,7 +87,7 @@ pub enum Justification {
 
 /// The narrowing policy: what happens to live grants that their entitlement stops covering when it is changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Narrowed {
+pub enum NarrowingPolicy {
     /// The grants are kept.
     Keep,
     /// Grants that exceed the new duration limit are shortened, and grants that could not be made under the new policy
@@ -101,13 +101,13 @@ pub enum Narrowed {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
     /// The approval rules. Satisfying any one of them completes the step.
-    pub alternatives: Vec<Alternative>,
+    pub alternatives: Vec<ApprovalRule>,
 }
 
 /// An approval rule: a set of reviewers with thresholds for approval and denial. Written `2 of group:leads#member deny
 /// 2`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Alternative {
+pub struct ApprovalRule {
     /// The number of approvals required.
     pub approvals: u32,
     /// The number of denials that deny the request, regardless of other reviews.
@@ -150,7 +150,7 @@ impl FromStr for Step {
     }
 }
 
-impl FromStr for Alternative {
+impl FromStr for ApprovalRule {
     type Err = StepError;
 
     fn from_str(text: &str) -> Result<Self, StepError> {
@@ -181,7 +181,7 @@ impl fmt::Display for Step {
     }
 }
 
-impl fmt::Display for Alternative {
+impl fmt::Display for ApprovalRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let reviewers: Vec<String> = self.reviewers.iter().map(ToString::to_string).collect();
         write!(f, "{} of {}", self.approvals, reviewers.join(","))?;

@@ -31,14 +31,14 @@ pub struct SubjectFilter {
     /// The type.
     pub object_type: TypeName,
     /// The subject ID. `None` matches any ID, including the wildcard.
-    pub which: Option<Which>,
+    pub which: Option<SubjectIdSelector>,
     /// The userset relation. `Some(None)` matches only subjects that are not usersets, and `None` matches any subject.
     pub relation: Option<Option<RelationName>>,
 }
 
 /// A subject ID selector: one ID, or the wildcard.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Which {
+pub enum SubjectIdSelector {
     /// The subject with this ID.
     One(ObjectKey),
     /// The wildcard.
@@ -142,9 +142,9 @@ impl SubjectFilter {
             Subject::Userset { object, relation } => (&object.object_type, Some(&object.key), Some(relation)),
             Subject::Wildcard(object_type) => (object_type, None, None),
         };
-        let is_which = |which: &Which| match which {
-            Which::One(expected) => key == Some(expected),
-            Which::Wildcard => key.is_none(),
+        let is_which = |which: &SubjectIdSelector| match which {
+            SubjectIdSelector::One(expected) => key == Some(expected),
+            SubjectIdSelector::Wildcard => key.is_none(),
         };
         *object_type == self.object_type
             && self.which.as_ref().is_none_or(is_which)
@@ -155,9 +155,9 @@ impl SubjectFilter {
     pub fn whole(&self) -> Option<Subject> {
         let object_type = self.object_type.clone();
         match (self.which.as_ref()?, self.relation.as_ref()?) {
-            (Which::Wildcard, None) => Some(Subject::Wildcard(object_type)),
-            (Which::Wildcard, Some(_)) => None,
-            (Which::One(key), relation) => {
+            (SubjectIdSelector::Wildcard, None) => Some(Subject::Wildcard(object_type)),
+            (SubjectIdSelector::Wildcard, Some(_)) => None,
+            (SubjectIdSelector::One(key), relation) => {
                 let object = crate::Object { object_type, key: key.clone() };
                 Some(match relation {
                     None => Subject::Object(object),
@@ -171,11 +171,11 @@ impl SubjectFilter {
 impl From<&Subject> for SubjectFilter {
     fn from(subject: &Subject) -> Self {
         let (object_type, which, relation) = match subject {
-            Subject::Object(object) => (&object.object_type, Which::One(object.key.clone()), None),
+            Subject::Object(object) => (&object.object_type, SubjectIdSelector::One(object.key.clone()), None),
             Subject::Userset { object, relation } => {
-                (&object.object_type, Which::One(object.key.clone()), Some(relation.clone()))
+                (&object.object_type, SubjectIdSelector::One(object.key.clone()), Some(relation.clone()))
             }
-            Subject::Wildcard(object_type) => (object_type, Which::Wildcard, None),
+            Subject::Wildcard(object_type) => (object_type, SubjectIdSelector::Wildcard, None),
         };
         Self { object_type: object_type.clone(), which: Some(which), relation: Some(relation) }
     }
@@ -215,8 +215,8 @@ impl fmt::Display for TupleFilter {
         if let Some(SubjectFilter { object_type, which, relation }) = &self.subject {
             let which = match which {
                 None => ANY,
-                Some(Which::One(key)) => key.as_str(),
-                Some(Which::Wildcard) => "*",
+                Some(SubjectIdSelector::One(key)) => key.as_str(),
+                Some(SubjectIdSelector::Wildcard) => "*",
             };
             write!(f, "@{object_type}:{which}")?;
             match relation {
@@ -291,8 +291,8 @@ impl FromStr for SubjectFilter {
         let (object_type, id) = object.split_once(':').ok_or_else(malformed)?;
         let which = match id {
             ANY | "**" => None,
-            "*" => Some(Which::Wildcard),
-            id => Some(Which::One(ObjectKey::new(id)?)),
+            "*" => Some(SubjectIdSelector::Wildcard),
+            id => Some(SubjectIdSelector::One(ObjectKey::new(id)?)),
         };
         Ok(Self { object_type: TypeName::new(object_type)?, which, relation })
     }
@@ -305,8 +305,8 @@ mod tests {
     #[expect(clippy::option_option, reason = "no relation is not any relation, as in `SubjectFilter`")]
     fn subject(object_type: &str, which: Option<&str>, relation: Option<Option<&str>>) -> TupleFilter {
         let which = which.map(|which| match which {
-            "*" => Which::Wildcard,
-            key => Which::One(key.parse().unwrap()),
+            "*" => SubjectIdSelector::Wildcard,
+            key => SubjectIdSelector::One(key.parse().unwrap()),
         });
         let relation = relation.map(|relation| relation.map(|relation| relation.parse().unwrap()));
         let subject = Some(SubjectFilter { object_type: object_type.parse().unwrap(), which, relation });

@@ -52,19 +52,21 @@ mod witnessed_head;
 mod zone;
 
 pub use access_request::{AccessRequest, Close, RequestFilter, RequestId, RequestState, Review, Verdict};
-pub use access_review::{AccessReview, AccessReviewId, AccessReviewState, Fate, ReviewDecision, ReviewedGrant};
+pub use access_review::{
+    AccessReview, AccessReviewId, AccessReviewState, ReviewDecision, ReviewOutcome, ReviewedGrant,
+};
 pub use actor::{Actor, IdempotencyKey, Reason, Verified};
 pub use alert::{Alert, AlertRule};
 pub use cluster::{ClusterId, GroupId, Member, NodeId, Region};
 pub use contextual::Contextual;
 pub use deactivation::Deactivation;
 pub use entitlement::{
-    Alternative, Entitlement, EntitlementId, Justification, Narrowed, Policy, Span, Step, StepError,
+    ApprovalRule, DurationLimits, Entitlement, EntitlementId, Justification, NarrowingPolicy, Policy, Step, StepError,
 };
 pub use escape::escape_id;
 pub use external::External;
 pub use failure::{failure_parameter, failure_reason};
-pub use filter::{Prefix, RelationshipFilter, SubjectFilter, TupleFilter, Which};
+pub use filter::{Prefix, RelationshipFilter, SubjectFilter, SubjectIdSelector, TupleFilter};
 pub use grant::{Grant, GrantFilter, GrantId, GrantState};
 pub use guard::{Guard, GuardError};
 pub use key_id::{KeyId, KeyIdError};
@@ -75,7 +77,7 @@ pub use path_prefix::is_path_prefix;
 pub use permission::{Permission, PermissionPattern};
 pub use quota::{Quota, QuotaError, Quotas};
 pub use relationship::{PARENT, Relationship};
-pub use revision::{Revision, Token};
+pub use revision::{ConsistencyToken, Revision};
 pub use right::{BuiltInRole, Right};
 pub use risk::{Risk, RiskScore, RiskScoreError, SUBJECT_RISK};
 pub use role::Role;
@@ -84,30 +86,11 @@ pub use schedule::{Schedule, ScheduleError};
 pub use separation::{Separation, SeparationId, SeparationKind};
 pub use signing_key::{SigningKey, SigningKeys};
 pub use tenant::Tenant;
-pub use terms::{Label, Renewal, Terms};
+pub use terms::{GrantConstraints, Label, Renewal};
 pub use time::{Clock, Timestamp, Window, WindowError};
-pub use trust::{Authority, Fingerprint, JoinToken, JoinTokenId, NODE_CERTIFICATE_ALPN, Trust};
+pub use trust::{CertificateAuthority, Fingerprint, JoinToken, JoinTokenId, NODE_CERTIFICATE_ALPN, TrustBundle};
 pub use tuple::{CaveatUse, Qualifier, Tuple, TupleError};
 pub use value::{Context, ContextError, Double, Value};
 pub use webhook::{DeadLetter, EventKind, EventKindError, EventPlace, Webhook, WebhookId, WebhookProgress, WebhookUrl};
 pub use witnessed_head::WitnessedHead;
 pub use zone::TimeZone;
-
-/// The standard name of [`Alternative`].
-pub type ApprovalRule = Alternative;
-/// The standard name of [`Authority`].
-pub type CertificateAuthority = Authority;
-/// The standard name of [`Token`].
-pub type ConsistencyToken = Token;
-/// The standard name of [`Span`].
-pub type DurationLimits = Span;
-/// The standard name of [`Terms`].
-pub type GrantConstraints = Terms;
-/// The standard name of [`Narrowed`].
-pub type NarrowingPolicy = Narrowed;
-/// The standard name of [`Fate`].
-pub type ReviewOutcome = Fate;
-/// The standard name of [`Which`].
-pub type SubjectIdSelector = Which;
-/// The standard name of [`Trust`].
-pub type TrustBundle = Trust;

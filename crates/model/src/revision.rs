@@ -14,7 +14,7 @@ pub struct Revision(pub u64);
 /// A consistency token: a read that presents it sees a state at least as new as the one that the token was issued at.
 /// Opaque to callers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Token {
+pub struct ConsistencyToken {
     /// The Raft group that the revision belongs to.
     pub group: GroupId,
     /// The minimum revision for a read with this token.
@@ -31,7 +31,7 @@ impl fmt::Display for Revision {
     }
 }
 
-impl fmt::Display for Token {
+impl fmt::Display for ConsistencyToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Every decision has a token, and padded formatting writes one character at a time.
         let number = u128::from(TOKEN_VERSION) << 96 | u128::from(self.group.0) << 64 | u128::from(self.revision.0);
@@ -41,7 +41,7 @@ impl fmt::Display for Token {
     }
 }
 
-impl FromStr for Token {
+impl FromStr for ConsistencyToken {
     type Err = NameError;
 
     fn from_str(text: &str) -> Result<Self, NameError> {
@@ -69,13 +69,13 @@ mod tests {
 
     #[test]
     fn token_encoding_is_stable() {
-        let token = Token { group: GroupId(1), revision: Revision(0x1234) };
+        let token = ConsistencyToken { group: GroupId(1), revision: Revision(0x1234) };
         assert_eq!(token.to_string(), "01000000010000000000001234");
-        assert_eq!(token.to_string().parse::<Token>().unwrap(), token);
+        assert_eq!(token.to_string().parse::<ConsistencyToken>().unwrap(), token);
         for bad in
             ["", "1234", "02000000010000000000001234", "0100000001000000000000123g", "é1000000010000000000001234"]
         {
-            assert!(bad.parse::<Token>().is_err(), "{bad}");
+            assert!(bad.parse::<ConsistencyToken>().is_err(), "{bad}");
         }
     }
 }

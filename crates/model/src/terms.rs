@@ -10,7 +10,7 @@ use crate::{EntitlementId, GrantId, Timestamp};
 
 /// The constraints on a grant beyond its validity period. Most grants have none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Terms {
+pub struct GrantConstraints {
     /// The grant.
     pub grant: GrantId,
     /// The entitlement, if the grant came from an access request.

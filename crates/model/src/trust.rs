@@ -19,7 +19,7 @@ pub struct Fingerprint(pub [u8; 32]);
 
 /// A certificate authority that signs node certificates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Authority {
+pub struct CertificateAuthority {
     /// The fingerprint of the certificate.
     pub fingerprint: Fingerprint,
     /// The certificate, in DER.
@@ -44,10 +44,10 @@ pub struct JoinToken {
 
 /// The trust bundle and join tokens of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Trust {
+pub struct TrustBundle {
     /// The trusted certificate authorities, at most [`limit::AUTHORITIES_MAX`](crate::limit::AUTHORITIES_MAX). The last
     /// one signs new certificates. Empty if nodes do not authenticate each other.
-    pub authorities: Vec<Authority>,
+    pub authorities: Vec<CertificateAuthority>,
     /// The join tokens that have not been revoked or cleaned up.
     pub join_tokens: BTreeMap<JoinTokenId, JoinToken>,
 }

@@ -82,7 +82,7 @@ use portcullis_cli::values::{self, now};
 use portcullis_cli::{Global, connect};
 use portcullis_client::{Client, Kind, v1};
 use portcullis_dev::demo;
-use portcullis_model::{GroupId, Revision, Token};
+use portcullis_model::{ConsistencyToken, GroupId, Revision};
 use portcullis_node::ROOT_GROUP;
 use portcullis_service::spreadsheet::{duration_text, request_state_text};
 use portcullis_wire::wire_timestamp;
@@ -442,7 +442,7 @@ async fn consistency(client: &Client, given: Consistency) -> anyhow::Result<Opti
 async fn as_of(client: &Client, given: &AsOf) -> anyhow::Result<Option<v1::Consistency>> {
     use v1::consistency::Mode as Wire;
     let Some(at) = given.at.as_ref().filter(|at| !at.eq_ignore_ascii_case("now")) else { return Ok(None) };
-    let mode = if at.parse::<u64>().is_ok() || at.parse::<Token>().is_ok() {
+    let mode = if at.parse::<u64>().is_ok() || at.parse::<ConsistencyToken>().is_ok() {
         Wire::AtExact(token(client, at).await?.to_string())
     } else {
         Wire::AtExactTime(wire_timestamp(values::time(at).map_err(|cause| invalid_history_point(at, &cause))?))
@@ -458,11 +458,11 @@ fn invalid_history_point(given: &str, cause: &anyhow::Error) -> anyhow::Error {
 }
 
 /// Parses a consistency token, or a revision number in the shard of the client's tenant.
-async fn token(client: &Client, given: &str) -> anyhow::Result<Token> {
+async fn token(client: &Client, given: &str) -> anyhow::Result<ConsistencyToken> {
     Ok(match given.parse::<u64>() {
         Ok(revision) => {
             values::warn_of_unix_time(revision, "a revision");
-            Token { group: tenant_group(client).await?.unwrap_or(ROOT_GROUP), revision: Revision(revision) }
+            ConsistencyToken { group: tenant_group(client).await?.unwrap_or(ROOT_GROUP), revision: Revision(revision) }
         }
         Err(_) => given.parse()?,
     })
@@ -474,7 +474,10 @@ async fn tenant_group(client: &Client) -> anyhow::Result<Option<GroupId>> {
     let consistency = Some(v1::Consistency { mode: Some(v1::consistency::Mode::MinimizeLatency(true)) });
     let request = v1::ListEntitlementsRequest { consistency, page_size: 1, ..Default::default() };
     match client.list_entitlements(request).await {
-        Ok(page) => Ok(page.position.and_then(|position| position.token.parse().ok()).map(|token: Token| token.group)),
+        Ok(page) => Ok(page
+            .position
+            .and_then(|position| position.token.parse().ok())
+            .map(|token: ConsistencyToken| token.group)),
         Err(error) if error.kind() == Kind::Unavailable => Err(error.into()),
         Err(_) => Ok(None),
     }

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, anyhow, bail};
-use portcullis_client::{Client, Options, Trust, v1};
+use portcullis_client::{Client, Options, TrustBundle, v1};
 use portcullis_machine::VERSION_SUPPORTED;
-use portcullis_model::{Authority, ClusterId, Fingerprint};
+use portcullis_model::{CertificateAuthority, ClusterId, Fingerprint};
 use portcullis_node::Config;
 use portcullis_pki::{ClusterKey, JoinSecret, NodeCredentials, NodeName, PendingKey};
 use portcullis_server::renew;
@@ -107,7 +107,7 @@ async fn join(settings: &Settings, config: &Config, endpoints: &[String]) -> any
         .with_context(|| format!("cannot read `{}`", path.display()))?;
     let secret: JoinSecret = text.trim().parse().with_context(|| format!("`{}`", path.display()))?;
     let applicant = PendingKey::of(&config.data_dir)?;
-    let trust = Some(Trust::Fingerprint(secret.authority()));
+    let trust = Some(TrustBundle::Fingerprint(secret.authority()));
     let options = Options { timeout: JOIN_TIMEOUT, trust, ..Options::new(endpoints.iter().cloned()) };
     let client = Client::new(options)?;
     let request = v1::JoinRequest {
@@ -137,9 +137,10 @@ fn admitted(applicant: PendingKey, answer: v1::JoinResponse, config: &Config) ->
     let authority = |authority: v1::Authority| {
         let v1::Authority { fingerprint, certificate, cross_certificate } = authority;
         let fingerprint: Fingerprint = fingerprint.parse()?;
-        anyhow::Ok(Authority { fingerprint, certificate, cross_certificate, sealed_key: Vec::new() })
+        anyhow::Ok(CertificateAuthority { fingerprint, certificate, cross_certificate, sealed_key: Vec::new() })
     };
-    let authorities: Vec<Authority> = answer.authorities.into_iter().map(authority).collect::<Result<_, _>>()?;
+    let authorities: Vec<CertificateAuthority> =
+        answer.authorities.into_iter().map(authority).collect::<Result<_, _>>()?;
     let key = ClusterKey::from_bytes(&answer.cluster_key).ok_or_else(|| anyhow!("the cluster key is invalid"))?;
     let name = NodeName { cluster, node: config.id };
     tracing::info!(%cluster, "joined the cluster");

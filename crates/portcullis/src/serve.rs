@@ -18,7 +18,7 @@ use anyhow::{Context, anyhow, bail};
 use portcullis_bootstrap::address::{self, Addresses};
 use portcullis_bootstrap::{Bootstrap, advertise, lineage};
 use portcullis_cli::{hardening, output};
-use portcullis_client::{Client, Options, Trust, v1};
+use portcullis_client::{Client, Options, TrustBundle, v1};
 use portcullis_consensus::{Peer, Timing};
 use portcullis_machine::VERSION_MIN;
 use portcullis_model::{ClusterId, NodeId};
@@ -375,7 +375,7 @@ async fn join(
     if endpoints.is_empty() {
         return std::future::pending().await;
     }
-    let trust = node_credentials.map(|node_credentials| Trust::Authorities(node_credentials.authorities_pem()));
+    let trust = node_credentials.map(|node_credentials| TrustBundle::Authorities(node_credentials.authorities_pem()));
     let client = Client::new(Options { timeout: JOIN_TIMEOUT, trust, ..Options::new(endpoints.iter().cloned()) })?;
     if let Some(node_credentials) = node_credentials {
         // With TLS a status query needs a caller's credential, so only the addresses can be compared.

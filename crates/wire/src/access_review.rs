@@ -1,17 +1,17 @@
 //! Conversions between access reviews and their messages.
 
-use portcullis_model::{AccessReview, AccessReviewState, Fate, GrantFilter, Reason, ReviewedGrant};
+use portcullis_model::{AccessReview, AccessReviewState, GrantFilter, Reason, ReviewOutcome, ReviewedGrant};
 
 use crate::error::FieldError;
 use crate::from_model::{wire_actor, wire_timestamp};
 use crate::v1;
 
 /// Parses a review outcome for a grant. Returns `None` if it is unspecified.
-pub fn fate(name: &str, given: i32) -> Result<Option<Fate>, FieldError> {
+pub fn fate(name: &str, given: i32) -> Result<Option<ReviewOutcome>, FieldError> {
     match v1::Fate::try_from(given) {
         Ok(v1::Fate::Unspecified) => Ok(None),
-        Ok(v1::Fate::Keep) => Ok(Some(Fate::Keep)),
-        Ok(v1::Fate::Revoke) => Ok(Some(Fate::Revoke)),
+        Ok(v1::Fate::Keep) => Ok(Some(ReviewOutcome::Keep)),
+        Ok(v1::Fate::Revoke) => Ok(Some(ReviewOutcome::Revoke)),
         Err(_) => Err(FieldError::new(name, format!("`{given}` is not a valid review outcome: see `Fate`"))),
     }
 }
@@ -26,10 +26,10 @@ pub fn wanted_review_state(given: i32) -> Result<Option<v1::access_review::State
     }
 }
 
-fn wire_fate(fate: Fate) -> v1::Fate {
+fn wire_fate(fate: ReviewOutcome) -> v1::Fate {
     match fate {
-        Fate::Keep => v1::Fate::Keep,
-        Fate::Revoke => v1::Fate::Revoke,
+        ReviewOutcome::Keep => v1::Fate::Keep,
+        ReviewOutcome::Revoke => v1::Fate::Revoke,
     }
 }
 

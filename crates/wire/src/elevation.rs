@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 
 use portcullis_model::{
-    AccessRequest, Alternative, Entitlement, EntitlementId, External, Grant, Justification, Narrowed, Policy,
-    RequestState, Review, RoleId, Separation, SeparationId, SeparationKind, Span, Step, Terms, Timestamp, Verdict,
-    limit,
+    AccessRequest, ApprovalRule, DurationLimits, Entitlement, EntitlementId, External, Grant, GrantConstraints,
+    Justification, NarrowingPolicy, Policy, RequestState, Review, RoleId, Separation, SeparationId, SeparationKind,
+    Step, Timestamp, Verdict, limit,
 };
 
 use crate::error::FieldError;
@@ -63,7 +63,7 @@ fn policy(given: &v1::Entitlement) -> Result<Policy, FieldError> {
         role: field("role", &given.role)?,
         scope: field("scope", &given.scope)?,
         who: fields("who", &given.who)?,
-        duration: Span { least_ms, usual_ms, most_ms },
+        duration: DurationLimits { least_ms, usual_ms, most_ms },
         total_ms: optional_ms("max_total", given.max_total.as_ref())?.unwrap_or(most_ms),
         steps: given.steps.iter().enumerate().map(|(index, given)| step(index, given)).collect::<Result<_, _>>()?,
         emergency: given.emergency,
@@ -78,9 +78,9 @@ fn policy(given: &v1::Entitlement) -> Result<Policy, FieldError> {
         keep_alive_ms: optional_ms("keep_alive", given.keep_alive.as_ref())?,
         schedule,
         narrowed: match given.on_narrow() {
-            v1::entitlement::Narrowed::Unspecified | v1::entitlement::Narrowed::Keep => Narrowed::Keep,
-            v1::entitlement::Narrowed::Clamp => Narrowed::Clamp,
-            v1::entitlement::Narrowed::Revoke => Narrowed::Revoke,
+            v1::entitlement::Narrowed::Unspecified | v1::entitlement::Narrowed::Keep => NarrowingPolicy::Keep,
+            v1::entitlement::Narrowed::Clamp => NarrowingPolicy::Clamp,
+            v1::entitlement::Narrowed::Revoke => NarrowingPolicy::Revoke,
         },
     })
 }
@@ -97,14 +97,14 @@ fn step(index: usize, given: &v1::ReviewStep) -> Result<Step, FieldError> {
             return Err(FieldError::new(name, format!("{} given: give 1 to {most}, or a group", one.reviewers.len())));
         }
         let reviewers = fields(&name, &one.reviewers)?;
-        Ok(Alternative { approvals: one.approvals.max(1), denials: one.denials.max(1), reviewers })
+        Ok(ApprovalRule { approvals: one.approvals.max(1), denials: one.denials.max(1), reviewers })
     };
     Ok(Step { alternatives: given.alternatives.iter().enumerate().map(alternative).collect::<Result<_, _>>()? })
 }
 
 /// Converts a review step, such as `2 of group:leads#member or 1 of user:cto`, to its message.
 pub fn wire_step(step: &Step) -> v1::ReviewStep {
-    let alternative = |one: &Alternative| v1::ReviewAlternative {
+    let alternative = |one: &ApprovalRule| v1::ReviewAlternative {
         approvals: one.approvals,
         denials: one.denials,
         reviewers: one.reviewers.iter().map(ToString::to_string).collect(),
@@ -146,9 +146,9 @@ pub fn wire_entitlement(entitlement: &Entitlement) -> v1::Entitlement {
         keep_alive: policy.keep_alive_ms.map(wire_duration),
         schedule: policy.schedule.as_ref().map_or_default(ToString::to_string),
         on_narrow: match policy.narrowed {
-            Narrowed::Keep => v1::entitlement::Narrowed::Keep,
-            Narrowed::Clamp => v1::entitlement::Narrowed::Clamp,
-            Narrowed::Revoke => v1::entitlement::Narrowed::Revoke,
+            NarrowingPolicy::Keep => v1::entitlement::Narrowed::Keep,
+            NarrowingPolicy::Clamp => v1::entitlement::Narrowed::Clamp,
+            NarrowingPolicy::Revoke => v1::entitlement::Narrowed::Revoke,
         }
         .into(),
         created_revision: entitlement.created.0,
@@ -221,7 +221,7 @@ fn wire_review(review: &Review) -> v1::Review {
 }
 
 /// Converts a grant to its message, including its constraints other than the time window.
-pub fn wire_grant_under(grant: &Grant, terms: Option<&Terms>) -> v1::Grant {
+pub fn wire_grant_under(grant: &Grant, terms: Option<&GrantConstraints>) -> v1::Grant {
     let wired = wire_grant(grant);
     let Some(terms) = terms else { return wired };
     v1::Grant {

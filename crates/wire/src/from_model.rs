@@ -2,23 +2,27 @@
 
 use data_encoding::HEXLOWER;
 use portcullis_model::{
-    Actor, Alert, DeadLetter, Grant, GrantState, GroupId, Lock, Quota, Quotas, Reason, Revision, Risk, Role, Tenant,
-    Timestamp, Token, TupleFilter, Webhook, WebhookProgress, Which,
+    Actor, Alert, ConsistencyToken, DeadLetter, Grant, GrantState, GroupId, Lock, Quota, Quotas, Reason, Revision,
+    Risk, Role, SubjectIdSelector, Tenant, Timestamp, TupleFilter, Webhook, WebhookProgress,
 };
 
 use crate::v1;
 
 /// Returns the position message for a revision.
 pub fn position(group: GroupId, revision: Revision) -> v1::Position {
-    v1::Position { revision: revision.0, token: Token { group, revision }.to_string(), ..v1::Position::default() }
+    v1::Position {
+        revision: revision.0,
+        token: ConsistencyToken { group, revision }.to_string(),
+        ..v1::Position::default()
+    }
 }
 
 /// Returns the position of a read: the revision at which it was served, and the consistency token that makes a later
 /// read at least as fresh.
-pub fn shown(group: GroupId, revision: Revision, token: Revision) -> v1::Position {
+pub fn read_position(group: GroupId, revision: Revision, token: Revision) -> v1::Position {
     v1::Position {
         revision: revision.0,
-        token: Token { group, revision: token }.to_string(),
+        token: ConsistencyToken { group, revision: token }.to_string(),
         ..v1::Position::default()
     }
 }
@@ -65,8 +69,8 @@ pub fn wire_tuple_filter(filter: &TupleFilter) -> v1::RelationshipFilter {
             subject_type: subject.object_type.to_string(),
             subject_id: match &subject.which {
                 None => String::new(),
-                Some(Which::Wildcard) => "*".to_owned(),
-                Some(Which::One(key)) => key.to_string(),
+                Some(SubjectIdSelector::Wildcard) => "*".to_owned(),
+                Some(SubjectIdSelector::One(key)) => key.to_string(),
             },
             relation: subject.relation.as_ref().map(|relation| relation.as_ref().map_or_default(ToString::to_string)),
         }),

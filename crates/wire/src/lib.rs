@@ -26,7 +26,6 @@ pub use access_review::*;
 pub use deactivation::*;
 pub use elevation::*;
 pub use error::{Domain, FieldError};
-pub use from_model::shown as read_position;
 pub use from_model::*;
 pub use guard::{guard, only_if};
 pub use lookup::ResumableLookup;

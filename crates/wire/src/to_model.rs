@@ -7,8 +7,8 @@ use std::str::FromStr;
 
 use data_encoding::HEXLOWER_PERMISSIVE;
 use portcullis_model::{
-    Context, GrantFilter, IdempotencyKey, NameError, Prefix, Quota, Reason, Subject, SubjectFilter, TenantId,
-    Timestamp, Token, TupleFilter, Which, limit,
+    ConsistencyToken, Context, GrantFilter, IdempotencyKey, NameError, Prefix, Quota, Reason, Subject, SubjectFilter,
+    SubjectIdSelector, TenantId, Timestamp, TupleFilter, limit,
 };
 
 use crate::error::FieldError;
@@ -75,9 +75,9 @@ pub enum Freshness {
     /// Like `Linearizable`, but denies instead of waiting if a pending write affects the result.
     FailClosed,
     /// At least as fresh as a consistency token.
-    AtLeast(Token),
+    AtLeast(ConsistencyToken),
     /// Exactly at the revision of a consistency token.
-    Exactly(Token),
+    Exactly(ConsistencyToken),
     /// Exactly at a point in time.
     ExactlyAt(Timestamp),
     /// The node's current state, which may be stale.
@@ -161,8 +161,8 @@ pub fn relationship_filter(filter: Option<&v1::RelationshipFilter>) -> Result<Tu
 fn subject_filter(filter: &v1::SubjectFilter) -> Result<SubjectFilter, FieldError> {
     let which = match filter.subject_id.as_str() {
         "" => None,
-        "*" => Some(Which::Wildcard),
-        id => Some(Which::One(field("filter.subject_filter.subject_id", id)?)),
+        "*" => Some(SubjectIdSelector::Wildcard),
+        id => Some(SubjectIdSelector::One(field("filter.subject_filter.subject_id", id)?)),
     };
     let relation = filter.relation.as_deref();
     let relation = relation.map(|relation| optional("filter.subject_filter.relation", relation)).transpose()?;

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use anyhow::ensure;
-use portcullis_client::{Credential, Options, Trust, v1};
+use portcullis_client::{Credential, Options, TrustBundle, v1};
 use portcullis_tests::wait;
 
 use super::node::program;
@@ -34,7 +34,7 @@ pub enum AuthMode {
 pub(super) struct Identities {
     pub(super) callers: AuthMode,
     /// The trust bundle, once the certificate authority exists.
-    trust: Option<Trust>,
+    trust: Option<TrustBundle>,
     /// The administrator's credential, once the cluster is initialized.
     credential: Option<Credential>,
 }
@@ -85,7 +85,7 @@ impl Cluster {
             node.ensure_runs()?;
             Ok(std::fs::read_to_string(&path).ok().filter(|pem| pem.ends_with(END)))
         });
-        self.identities.trust = Some(Trust::Authorities(authorities.await?));
+        self.identities.trust = Some(TrustBundle::Authorities(authorities.await?));
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use portcullis_client::{Client, Credential, Options, Trust, v1};
+use portcullis_client::{Client, Credential, Options, TrustBundle, v1};
 use serde::Deserialize;
 use tempfile::TempDir;
 
@@ -145,7 +145,7 @@ impl Cluster {
         let mut options = Options::new([self.endpoint(node)]);
         (options.tenant, options.timeout) = (tenant.to_owned(), Duration::from_mins(1));
         if self.is_secure {
-            options.trust = Some(Trust::Authorities(std::fs::read_to_string(self.ca_file())?));
+            options.trust = Some(TrustBundle::Authorities(std::fs::read_to_string(self.ca_file())?));
             options.credential = Some(Credential::new(std::fs::read_to_string(self.key_file())?.trim()));
         }
         Ok(Client::new(options)?)

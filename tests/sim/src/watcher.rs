@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use portcullis_machine::Effect;
-use portcullis_model::{GroupId, Revision, TenantId, Token};
+use portcullis_model::{ConsistencyToken, GroupId, Revision, TenantId};
 use portcullis_node::{Node, ViewError, WatchError, WatchEvent, WatchFilter, Watched};
 use tokio::time::Instant;
 
@@ -127,7 +127,7 @@ async fn watch(world: &World, host: &Host, node: &Arc<Node>, nth: usize, moves: 
     let (tenant, filter) = (TenantId::default_tenant(), WatchFilter::default());
     let asked = Watched { tenant, filter, checkpoint_every: CHECKPOINT_EVERY };
     let position = watchers.position(nth);
-    let since = position.map(|upto| Token { group: GroupId::FIRST, revision: Revision(upto) });
+    let since = position.map(|upto| ConsistencyToken { group: GroupId::FIRST, revision: Revision(upto) });
     let begun = node.watches().watch(asked.clone(), since, Instant::now() + BEGIN_TIMEOUT).await;
     let begun = match begun {
         Err(WatchError::View(ViewError::NotRetained { .. })) => {

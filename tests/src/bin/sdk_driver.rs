@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use futures::TryStreamExt;
 use portcullis_client::{
-    Certificate, Client, Credential, EmptyValue, Error, Filter, Kind, ObjectKey, Options, Trust, non_empty, v1,
+    Certificate, Client, Credential, EmptyValue, Error, Filter, Kind, ObjectKey, Options, TrustBundle, non_empty, v1,
 };
 use serde_json::{Value, json};
 use v1::change::Change;
@@ -48,7 +48,7 @@ fn connect(request: &Request) -> anyhow::Result<Client> {
     options.tenant = request.optional("tenant")?;
     options.timeout = request.duration("timeout_ms").unwrap_or(options.timeout);
     options.max_decision_age = request.duration("max_decision_age_ms").unwrap_or(options.max_decision_age);
-    options.trust = file("ca_file")?.map(Trust::Authorities);
+    options.trust = file("ca_file")?.map(TrustBundle::Authorities);
     options.credential = request.0["api_key"].as_str().or(request.0["token"].as_str()).map(Credential::new);
     let certificate = file("certificate_file")?.zip(file("key_file")?);
     options.certificate = certificate.map(|(chain, private_key)| Certificate { chain, private_key });

@@ -98,8 +98,10 @@ async fn an_allow_is_withheld_from_a_caller_that_was_deactivated_while_it_waited
     root.create_grant(may_view("ann", "plan")).await?;
     let web = node.client(&node.holder("service:web", "reader", "default").await?)?;
     let now = web.list_roles(v1::ListRolesRequest::default()).await?.position.unwrap_or_default();
-    let later =
-        portcullis_model::Token { revision: portcullis_model::Revision(now.revision + 20), ..now.token.parse()? };
+    let later = portcullis_model::ConsistencyToken {
+        revision: portcullis_model::Revision(now.revision + 20),
+        ..now.token.parse()?
+    };
     let consistency = Some(v1::Consistency { mode: Some(v1::consistency::Mode::AtLeastAsFresh(later.to_string())) });
     let deactivate = async {
         // Calls share a connection, so the waiting check has been authorized when this later one returns.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use portcullis_client::{Client, Options, Trust, v1};
+use portcullis_client::{Client, Options, TrustBundle, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, wait};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
@@ -21,7 +21,7 @@ fn issue(folder: &Path, issuer: &CertifiedIssuer<'_, KeyPair>) -> anyhow::Result
 
 /// Returns whether a new connection to a node verifies `name` with these CAs.
 pub(crate) async fn is_verified(cluster: &Cluster, id: u64, pem: &str, name: &str) -> anyhow::Result<bool> {
-    let trust = Some(Trust::Authorities(pem.to_owned()));
+    let trust = Some(TrustBundle::Authorities(pem.to_owned()));
     let timeout = std::time::Duration::from_millis(500);
     let options = Options { trust, timeout, ..Options::new([&cluster.node(id).client_address]) };
     let status = Client::with_server_name(options, name)?.status(v1::StatusRequest {}).await;

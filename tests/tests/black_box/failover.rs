@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::{TryStreamExt, stream};
-use portcullis_client::{Client, Options, Trust, v1};
+use portcullis_client::{Client, Options, TrustBundle, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, wait};
 use portcullis_wire::v1::authorization_client::AuthorizationClient;
@@ -96,7 +96,7 @@ async fn every_kind_of_call_passes_over_a_hung_node() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_is_verified_under_a_shared_tls_name() -> anyhow::Result<()> {
     let cluster = Cluster::start_with_tls_and_flags(2, &["--tls-name", "localhost"]).await?;
-    let trust = Some(Trust::Authorities(std::fs::read_to_string(cluster.authorities(1))?));
+    let trust = Some(TrustBundle::Authorities(std::fs::read_to_string(cluster.authorities(1))?));
     for id in [1, 2] {
         let endpoint = cluster.node(id).client_address.replace("127.0.0.1", "localhost");
         let client = Client::new(Options { trust: trust.clone(), timeout: WAIT_TIMEOUT, ..Options::new([endpoint]) })?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Context;
 use nix::sys::signal::{self, Signal};
 use nix::unistd::Pid;
-use portcullis_client::{Client, Credential, Options, Trust, v1};
+use portcullis_client::{Client, Credential, Options, TrustBundle, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::schedule::{self, Reservation};
 use portcullis_tests::{binary, ports, temporary, wait};
@@ -145,7 +145,7 @@ impl Fleet {
         let address = |host: u8, port: u16| self.expand(&format!("NET.{host}:{port}"));
         let client = Client::new(Options {
             timeout: Duration::from_secs(2),
-            trust: self.read("DIR/secrets/ca.crt").map(Trust::Authorities),
+            trust: self.read("DIR/secrets/ca.crt").map(TrustBundle::Authorities),
             credential: self.read("DIR/secrets/admin.key").map(|key| Credential::new(key.trim().to_owned())),
             ..Options::new([address(hosts[0], 8620)])
         })?;

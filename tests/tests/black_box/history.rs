@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
 use portcullis_client::{Client, Error, Kind, v1};
-use portcullis_model::{GroupId, Revision, Timestamp, Token};
+use portcullis_model::{ConsistencyToken, GroupId, Revision, Timestamp};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 use portcullis_wire::{timestamp, wire_timestamp};
@@ -265,7 +265,7 @@ async fn old_history_is_compacted_on_every_node() -> anyhow::Result<()> {
     // The first revision of the retained history is still readable. Later entries, such as a new leader's, may move it.
     let first = wait::until("a read at the first retained revision", WAIT_TIMEOUT, async || {
         let floor = cluster.node(2).gauge("portcullis_history_floor_revision").await?;
-        let token = Token { group: GroupId::FIRST, revision: Revision(floor.max(revoked)) }.to_string();
+        let token = ConsistencyToken { group: GroupId::FIRST, revision: Revision(floor.max(revoked)) }.to_string();
         let answer = decision(client, "plan", &at(Some(v1::Position { token, ..<_>::default() }))).await;
         Ok((!answer.as_ref().is_err_and(|error| error.reason() == "REVISION_NOT_RETAINED")).then_some(answer))
     })

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use portcullis_client::{Client, Error, Kind, v1};
-use portcullis_model::{GroupId, Revision, Token};
+use portcullis_model::{ConsistencyToken, GroupId, Revision};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 use portcullis_wire::v1::authorization_client::AuthorizationClient;
@@ -164,7 +164,7 @@ async fn an_unavailable_error_names_the_leader() -> anyhow::Result<()> {
         let address = format!("http://{}", cluster.node(id).client_address);
         let client = AuthorizationClient::new(Endpoint::from_shared(address)?.connect().await?);
         // A revision that no node has reached.
-        let token = Token { group: GroupId::FIRST, revision: Revision(1_000_000) };
+        let token = ConsistencyToken { group: GroupId::FIRST, revision: Revision(1_000_000) };
         let mode = Some(v1::consistency::Mode::AtLeastAsFresh(token.to_string()));
         let question = v1::CheckRequest { consistency: Some(v1::Consistency { mode }), ..views("alice", "plan") };
         let check = async |request| client.clone().check(request).await;

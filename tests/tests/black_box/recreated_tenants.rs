@@ -118,8 +118,10 @@ async fn a_read_that_waits_for_a_later_revision_does_not_reach_a_successor() -> 
     create(root).await?;
     let old = node.client(&node.holder("user:old", "reader", "acme").await?)?.for_tenant("acme");
     let now = old.list_roles(v1::ListRolesRequest::default()).await?.position.unwrap_or_default();
-    let later =
-        portcullis_model::Token { revision: portcullis_model::Revision(now.revision + 30), ..now.token.parse()? };
+    let later = portcullis_model::ConsistencyToken {
+        revision: portcullis_model::Revision(now.revision + 30),
+        ..now.token.parse()?
+    };
     let consistency = Some(v1::Consistency { mode: Some(Mode::AtLeastAsFresh(later.to_string())) });
     let recreate = async {
         // Calls share a connection, so the read has been authorized when this later one returns.

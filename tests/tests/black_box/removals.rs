@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use portcullis_client::{Client, Credential, Kind, Options, Trust, v1};
+use portcullis_client::{Client, Credential, Kind, Options, TrustBundle, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 
@@ -23,7 +23,7 @@ async fn removals_outlast_a_dead_holder_unless_a_timeout_is_given() -> anyhow::R
         || admin.create_api_key(v1::CreateApiKeyRequest { subject: "user:root".to_owned(), ..<_>::default() });
     let (key, spare) = (new_key().await?.key, new_key().await?.api_key.unwrap_or_default().id);
     let client = Client::new(Options {
-        trust: Some(Trust::Authorities(std::fs::read_to_string(cluster.authorities(1))?)),
+        trust: Some(TrustBundle::Authorities(std::fs::read_to_string(cluster.authorities(1))?)),
         credential: Some(Credential::new(&key)),
         ..Options::new([&cluster.node(1).client_address])
     })?;

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, ensure};
 use nix::sched::{CloneFlags, setns};
-use portcullis_client::{Client, Credential, Error, Options, Trust, v1};
+use portcullis_client::{Client, Credential, Error, Options, TrustBundle, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{binary, schedule, wait};
 
@@ -146,7 +146,7 @@ fn run_python(machines: &Machines, folder: &Path, block: &Block<'_>, python: &st
 /// Sends a check to a node from the third machine, as the document describes for Rust programs.
 fn run_rust(machines: &Machines, folder: &Path, node: u8) -> anyhow::Result<Result<v1::Decision, Error>> {
     let read = |name: &str| std::fs::read_to_string(folder.join(name));
-    let (trust, credential) = (Trust::Authorities(read("ca.crt")?), Credential::new(read("web.key")?.trim()));
+    let (trust, credential) = (TrustBundle::Authorities(read("ca.crt")?), Credential::new(read("web.key")?.trim()));
     let options = Options::new([machines.addressed(&format!("{NETWORK}{node}:8620"))]);
     let namespace = machines.prefix.as_ref().map(|prefix| File::open(format!("/run/netns/{prefix}3"))).transpose()?;
     // `setns` affects only the calling thread.

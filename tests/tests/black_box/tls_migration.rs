@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, ensure};
-use portcullis_client::{Client, Credential, Options, Trust, v1};
+use portcullis_client::{Client, Credential, Options, TrustBundle, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, binary, wait};
 use tokio::process::Command;
@@ -74,7 +74,11 @@ async fn a_plain_cluster_migrates_to_tls_and_authentication() -> anyhow::Result<
     let client = |id: u64, key: Option<&str>| {
         let credential = key.map(read).transpose()?.map(|key| Credential::new(key.trim()));
         let options = Options { timeout: WAIT_TIMEOUT, ..Options::new([&cluster.node(id).client_address]) };
-        anyhow::Ok(Client::new(Options { trust: Some(Trust::Authorities(read("ca.crt")?)), credential, ..options })?)
+        anyhow::Ok(Client::new(Options {
+            trust: Some(TrustBundle::Authorities(read("ca.crt")?)),
+            credential,
+            ..options
+        })?)
     };
     for (id, user) in [(1, "alice"), (2, "alice"), (3, "bob")] {
         assert_eq!(client(id, Some("web.key"))?.check(views(user, user)).await?.decision(), v1::Decision::Allow);

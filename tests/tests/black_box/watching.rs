@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, ensure};
 use portcullis_client::{Client, Options, Watch, v1};
-use portcullis_model::{Revision, Timestamp, Token};
+use portcullis_model::{ConsistencyToken, Revision, Timestamp};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 use portcullis_wire::v1::watch_client::WatchClient;
@@ -312,8 +312,8 @@ async fn invalid_watches_are_refused_with_a_reason() -> anyhow::Result<()> {
     make_viewer(&writer).await?;
     let mut first = client.watch(v1::WatchRequest::default());
     let old = position(&next(&mut first).await?).token;
-    let other_group = Token { group: portcullis_model::GroupId(7), revision: Revision(1) }.to_string();
-    let ahead = Token { group: portcullis_model::GroupId::FIRST, revision: Revision(1 << 40) }.to_string();
+    let other_group = ConsistencyToken { group: portcullis_model::GroupId(7), revision: Revision(1) }.to_string();
+    let ahead = ConsistencyToken { group: portcullis_model::GroupId::FIRST, revision: Revision(1 << 40) }.to_string();
     let none = v1::WatchRequest::default;
     let tenant = |tenant: &str| v1::WatchRequest { tenant: tenant.to_owned(), ..none() };
     let every = |seconds, nanos| v1::WatchRequest {

@@ -19,7 +19,7 @@ mod write;
 
 use std::sync::Arc;
 
-use portcullis_model::{TenantId, Token};
+use portcullis_model::{ConsistencyToken, TenantId};
 use portcullis_service::{
     Call, CallContext, Code, Error, Freshness, Guarded, Request, RequiresPermissions, Service, TENANT_HEADER,
     error as native, node_freshness,
@@ -122,7 +122,7 @@ fn is_same(one: &[u8], other: &[u8]) -> bool {
 
 /// Converts a consistency token.
 #[expect(clippy::unnecessary_wraps, reason = "the response fields are optional")]
-fn token(token: Token) -> Option<v1::ZedToken> {
+fn token(token: ConsistencyToken) -> Option<v1::ZedToken> {
     Some(wire::zed_token(token.group, token.revision))
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use portcullis_machine::elevation::access_review::{CreateReview, DecideReview, Due, EndReview, ReviewEnd};
 use portcullis_machine::{Operation, PLACEHOLDER_ID};
-use portcullis_model::{AccessReview, AccessReviewId, Fate, GrantId, TenantId, limit};
+use portcullis_model::{AccessReview, AccessReviewId, GrantId, ReviewOutcome, TenantId, limit};
 use portcullis_node::{Node, Written};
 use portcullis_wire::v1::create_access_review_request::Until;
 use portcullis_wire::{self as wire, FieldError, v1};
@@ -139,7 +139,7 @@ fn create(message: &v1::CreateAccessReviewRequest) -> Result<CreateReview, Field
             Some(Until::Due(due)) => Due::At(wire::timestamp("due", due)?),
             Some(Until::Duration(duration)) => Due::After(wire::duration_ms("duration", duration)?.get()),
         },
-        unanswered: wire::fate("unanswered", message.unanswered)?.unwrap_or(Fate::Keep),
+        unanswered: wire::fate("unanswered", message.unanswered)?.unwrap_or(ReviewOutcome::Keep),
     })
 }
 

@@ -252,7 +252,7 @@ fn conditional((permission, missing): &(PermissionName, BTreeSet<Arc<str>>)) -> 
 
 pub(crate) fn evaluation(Basis { node, served, .. }: Basis<'_>) -> v1::Evaluation {
     v1::Evaluation {
-        position: Some(wire::shown(node.group_id(), served.view.revision, served.token)),
+        position: Some(wire::read_position(node.group_id(), served.view.revision, served.token)),
         node: node.id().0,
         age_ms: served.age.map_or(0, millis),
         lease: None,

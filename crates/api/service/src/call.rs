@@ -19,7 +19,7 @@ use portcullis_call::{DEADLINE_MAX, parse_timeout};
 use portcullis_consensus::{Ack, Acked};
 use portcullis_decisions::{Log, Purpose};
 use portcullis_machine::{Guards, Operation, Output, Precondition, Refusal};
-use portcullis_model::{Revision, Subject, TenantId, Token, limit};
+use portcullis_model::{ConsistencyToken, Revision, Subject, TenantId, limit};
 use portcullis_node::{
     Admission, CallScope, Freshness, InForce, Node, Part, Right, ServeState, Source, Withheld, WriteError,
     WriteRequest, Written,
@@ -211,7 +211,7 @@ impl CallContext {
     }
 
     /// Returns the consistency token of a revision at which a tenant satisfies `freshness` and can be read as a snapshot.
-    pub async fn snapshot_token(&self, tenant: &TenantId, freshness: Freshness) -> Result<Token, Error> {
+    pub async fn snapshot_token(&self, tenant: &TenantId, freshness: Freshness) -> Result<ConsistencyToken, Error> {
         let source = if matches!(freshness, Freshness::Linearizable | Freshness::FailClosed) {
             self.applied_source(Part::Tenant(tenant)).await?
         } else {
@@ -221,7 +221,7 @@ impl CallContext {
     }
 
     /// Fails unless a consistency token is from the history of the call's tenant.
-    pub async fn validate_token(&self, tenant: &TenantId, token: Token) -> Result<(), Error> {
+    pub async fn validate_token(&self, tenant: &TenantId, token: ConsistencyToken) -> Result<(), Error> {
         let validated = self.node.validate_token(token, tenant, self.deadline).await;
         validated.map_err(|error| self.record_failure(error::view(&error)))
     }
@@ -382,8 +382,8 @@ impl CallContext {
         self.execute(write_request).await.map_err(|error| self.record_failure(error::write(&error)))
     }
 
-    pub(crate) fn token(&self, revision: Revision) -> Token {
-        Token { group: self.node.group_id(), revision }
+    pub(crate) fn token(&self, revision: Revision) -> ConsistencyToken {
+        ConsistencyToken { group: self.node.group_id(), revision }
     }
 
     pub(crate) async fn write_request<C: Operation>(

@@ -14,7 +14,7 @@ use std::borrow::Borrow;
 
 use portcullis_decisions::Purpose;
 use portcullis_eval::{Expanded, TraceStep};
-use portcullis_model::{Object, PermissionName, TenantId, Token, limit};
+use portcullis_model::{ConsistencyToken, Object, PermissionName, TenantId, limit};
 use portcullis_node::{Answer, CheckError, CheckQuery, DecideError, Decision, Freshness, Node, Served, Traced};
 use portcullis_schema::Schema;
 
@@ -32,8 +32,8 @@ pub struct Basis<'a> {
 
 impl<'a> Basis<'a> {
     /// Returns the consistency token that keeps later reads at least as fresh.
-    pub fn token(self) -> Token {
-        Token { group: self.node.group_id(), revision: self.served.token }
+    pub fn token(self) -> ConsistencyToken {
+        ConsistencyToken { group: self.node.group_id(), revision: self.served.token }
     }
 
     pub fn schema(self) -> Option<&'a Schema> {

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use portcullis_identity::api_key;
 use portcullis_model::{
-    GrantFilter, KeyId, LockTarget, Object, RelationName, Right, Subject, SubjectFilter, TenantId, Tuple, TupleFilter,
-    Which,
+    GrantFilter, KeyId, LockTarget, Object, RelationName, Right, Subject, SubjectFilter, SubjectIdSelector, TenantId,
+    Tuple, TupleFilter,
 };
 use portcullis_node::Source;
 use portcullis_wire::{self as wire, v1};
@@ -208,7 +208,7 @@ fn parts(subject: &Subject) -> Option<(&Object, Option<&RelationName>)> {
 
 #[expect(clippy::option_option, reason = "it is the field of `SubjectFilter`")]
 fn with_subject(object: &Object, relation: Option<Option<RelationName>>) -> TupleFilter {
-    let which = Some(Which::One(object.key.clone()));
+    let which = Some(SubjectIdSelector::One(object.key.clone()));
     let subject = Some(SubjectFilter { object_type: object.object_type.clone(), which, relation });
     TupleFilter { subject, ..TupleFilter::default() }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use portcullis_identity::limiter::TooMany;
 use portcullis_machine::{Refusal, RefusalKind};
-use portcullis_model::{Token, TypeName};
+use portcullis_model::{ConsistencyToken, TypeName};
 use portcullis_node::{
     AdministerError, CheckError, DecideError, LookbackError, OverQuota, Overloaded, RightsError, ViewError, WatchError,
     WriteError,
@@ -361,16 +361,16 @@ pub(crate) fn watch(error: &WatchError) -> Error {
 }
 
 /// Converts the error that ends a watch. All events up to `delivered` were delivered.
-pub(crate) fn watch_ended(error: &WatchError, delivered: Token) -> Error {
+pub(crate) fn watch_ended(error: &WatchError, delivered: ConsistencyToken) -> Error {
     resumable(watch(error), delivered)
 }
 
-pub(crate) fn watch_stopped(delivered: Token) -> Error {
+pub(crate) fn watch_stopped(delivered: ConsistencyToken) -> Error {
     let message = "the node is stopping: resume the watch on another node".to_owned();
     resumable(reason::NODE_STOPPING.error(message), delivered)
 }
 
-pub(crate) fn watcher_too_slow(patience: Duration, delivered: Token) -> Error {
+pub(crate) fn watcher_too_slow(patience: Duration, delivered: ConsistencyToken) -> Error {
     let message = format!(
         "the client read no events for {patience:?}: resume the watch from `{delivered}`, and read faster or use a \
      narrower filter"
@@ -378,7 +378,7 @@ pub(crate) fn watcher_too_slow(patience: Duration, delivered: Token) -> Error {
     resumable(reason::WATCHER_TOO_SLOW.error(message), delivered)
 }
 
-fn resumable(error: Error, delivered: Token) -> Error {
+fn resumable(error: Error, delivered: ConsistencyToken) -> Error {
     error.with(|details| details.metadata = HashMap::from([(TOKEN.to_owned(), delivered.to_string())]))
 }
 

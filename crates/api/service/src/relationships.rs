@@ -11,7 +11,7 @@ use futures::{StreamExt, TryStreamExt};
 use portcullis_machine::Precondition;
 use portcullis_machine::command::{DeleteRelationships, DeleteTuples, Update, WriteRelationships};
 use portcullis_machine::outcome::{Counts, Deleted};
-use portcullis_model::{Context, TenantId, Token, Tuple, TupleFilter, limit};
+use portcullis_model::{ConsistencyToken, Context, TenantId, Tuple, TupleFilter, limit};
 use portcullis_wire::v1::relationship_update::Operation;
 use portcullis_wire::{self as wire, FieldError, v1};
 
@@ -137,7 +137,7 @@ impl CallContext {
         tenant: TenantId,
         updates: Vec<Update>,
         transaction: Transaction,
-    ) -> Result<Token, Error> {
+    ) -> Result<ConsistencyToken, Error> {
         self.check_deletions(&tenant, &updates).await?;
         let command = WriteRelationships { updates };
         Ok(self.token(self.write_with_new_key(tenant, transaction, command).await?.revision))
@@ -149,7 +149,7 @@ impl CallContext {
         tenant: TenantId,
         delete: DeleteTuples,
         transaction: Transaction,
-    ) -> Result<(Token, u64, bool), Error> {
+    ) -> Result<(ConsistencyToken, u64, bool), Error> {
         self.check_deletion_filter(&tenant, &delete.filter).await?;
         let written = self.write_with_new_key(tenant, transaction, delete).await?;
         let Deleted { deleted, more } = written.outcome;

@@ -1,7 +1,7 @@
 //! Schemas: the reads and writes that other APIs share, and `portcullis.v1.Schemas`.
 
 use portcullis_machine::command::WriteSchema;
-use portcullis_model::{TenantId, Token};
+use portcullis_model::{ConsistencyToken, TenantId};
 use portcullis_node::Freshness;
 use portcullis_schema::Schema;
 use portcullis_wire::{self as wire, v1};
@@ -51,14 +51,18 @@ impl Service {
 
 impl CallContext {
     /// Replaces a tenant's schema, and returns the consistency token of the write.
-    pub async fn write_schema(&self, tenant: TenantId, text: String) -> Result<Token, Error> {
+    pub async fn write_schema(&self, tenant: TenantId, text: String) -> Result<ConsistencyToken, Error> {
         Ok(self.token(
             self.write_with_new_key(tenant, crate::Transaction::default(), WriteSchema { text }).await?.revision,
         ))
     }
 
     /// Returns the text of a tenant's schema, if it has one, and the consistency token of the read.
-    pub async fn read_schema(&self, tenant: &TenantId, freshness: Freshness) -> Result<(Option<String>, Token), Error> {
+    pub async fn read_schema(
+        &self,
+        tenant: &TenantId,
+        freshness: Freshness,
+    ) -> Result<(Option<String>, ConsistencyToken), Error> {
         let source = self.fresh_source(tenant, freshness).await?;
         let read = self.node.reads().schema(&source, tenant)?;
         Ok((read.found.map(|schema| schema.text), self.token(read.revision)))

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use portcullis_machine::elevation::is_elevated_only;
 use portcullis_machine::{Effect, Item, Stored};
-use portcullis_model::{Grant, GroupId, Revision, TenantId, Token, limit};
+use portcullis_model::{ConsistencyToken, Grant, GroupId, Revision, TenantId, limit};
 use portcullis_node::{ChangeKind, Node, Right, ViewError, WatchError, WatchEvent, WatchFilter, Watched, Watcher};
 use portcullis_wire::v1::change::Change;
 use portcullis_wire::{self as wire, FieldError, v1};
@@ -29,7 +29,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let watched = watched(&call.message)?;
         let since = &call.message.since;
-        let since: Option<Token> = (!since.is_empty()).then(|| wire::field("since", since)).transpose()?;
+        let since: Option<ConsistencyToken> = (!since.is_empty()).then(|| wire::field("since", since)).transpose()?;
         // The watch must not keep a stopped node alive.
         let node = Arc::downgrade(&self.node);
         let tenant = watched.tenant.clone();
@@ -51,7 +51,7 @@ impl Service {
         &self,
         call: &CallContext,
         watched: Watched,
-        since: Option<Token>,
+        since: Option<ConsistencyToken>,
         message: impl Fn(GroupId, WatchEvent) -> Option<Result<M, Error>> + Send + 'static,
     ) -> Result<Stream<M>, Error> {
         let tenant = watched.tenant.clone();
@@ -128,8 +128,8 @@ async fn deliver<T>(
     }
 }
 
-fn token(group: GroupId, revision: Revision) -> Token {
-    Token { group, revision }
+fn token(group: GroupId, revision: Revision) -> ConsistencyToken {
+    ConsistencyToken { group, revision }
 }
 
 fn watched(request: &v1::WatchRequest) -> Result<Watched, FieldError> {

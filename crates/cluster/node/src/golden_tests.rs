@@ -17,8 +17,8 @@ use portcullis_machine::import;
 use portcullis_machine::{Action, Operation, command, idp, shard};
 use portcullis_machine::{Outcome, Precondition, Target};
 use portcullis_model::{
-    Actor, Alert, AlertRule, Authority, ClusterId, EventKind, Fingerprint, GrantFilter, GroupId, KeyId, NodeId, Quota,
-    Revision, Timestamp, Verified,
+    Actor, Alert, AlertRule, CertificateAuthority, ClusterId, EventKind, Fingerprint, GrantFilter, GroupId, KeyId,
+    NodeId, Quota, Revision, Timestamp, Verified,
 };
 use portcullis_storage::golden::GoldenFile;
 
@@ -102,7 +102,7 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
         }),
         Some(Action::Annotated(reserved)) => match *reserved {},
         Some(Action::DeleteTuples(_)) => Action::InstallAuthority(command::InstallAuthority {
-            authority: Authority {
+            authority: CertificateAuthority {
                 fingerprint: Fingerprint([6; 32]),
                 certificate: vec![1, 2],
                 cross_certificate: vec![4],

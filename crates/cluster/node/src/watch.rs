@@ -23,7 +23,7 @@ use portcullis_consensus::ReadError;
 use portcullis_fault::Point;
 use portcullis_lease::Fault;
 use portcullis_machine::{Change, Effect, Item};
-use portcullis_model::{Actor, Context, Reason, Revision, TenantId, Timestamp, Token};
+use portcullis_model::{Actor, ConsistencyToken, Context, Reason, Revision, TenantId, Timestamp};
 use portcullis_storage::state::{ErasureCount, UnfinishedErasure};
 use tokio::time::Instant;
 
@@ -141,7 +141,7 @@ impl Watches<'_> {
     pub async fn watch(
         self,
         watched: Watched,
-        mut since: Option<Token>,
+        mut since: Option<ConsistencyToken>,
         deadline: Instant,
     ) -> Result<Watcher, WatchError> {
         let permit = Permit::take(&self.node.shared(), &watched.tenant)?;

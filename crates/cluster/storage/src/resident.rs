@@ -30,8 +30,8 @@ use foldhash::fast::FixedState;
 use imbl::shared_ptr::DefaultSharedPtr;
 use portcullis_machine::shard::moves::{Arrival, Transit};
 use portcullis_model::{
-    Grant, GrantId, Lock, LockId, Object, Quotas, Relationship, Revision, Role, RoleId, Tenant, TenantId, Terms,
-    Timestamp, Tuple, Webhook, WebhookId,
+    Grant, GrantConstraints, GrantId, Lock, LockId, Object, Quotas, Relationship, Revision, Role, RoleId, Tenant,
+    TenantId, Timestamp, Tuple, Webhook, WebhookId,
 };
 use portcullis_schema::Schema;
 
@@ -221,7 +221,7 @@ impl Resident {
         }
     }
 
-    pub(crate) fn put_terms(&mut self, tenant: &TenantId, terms: &Terms) {
+    pub(crate) fn put_terms(&mut self, tenant: &TenantId, terms: &GrantConstraints) {
         if terms.entitlement.is_some() && *tenant == TenantId::system() {
             self.requested_rights.insert(terms.grant.clone(), ());
         }

@@ -6,7 +6,7 @@ use portcullis_lease::Configuration;
 use portcullis_model::{
     Alert, ClusterId, Deactivation, DeadLetter, EventPlace, Grant, IdempotencyKey, Lock, LockId, LockTarget, NodeId,
     Object, Quotas, Region, Relationship, Revision, Risk, Role, RoleId, Route, RouteId, SigningKeys, Subject, Tenant,
-    TenantId, Timestamp, Trust, Tuple, Webhook, WebhookId, WebhookProgress, WitnessedHead,
+    TenantId, Timestamp, TrustBundle, Tuple, Webhook, WebhookId, WebhookProgress, WitnessedHead,
 };
 use serde::{Deserialize, Serialize};
 
@@ -71,7 +71,7 @@ pub enum Effect {
         schema: Box<StoredSchema>,
     },
     /// Sets the trusted certificate authorities and the join tokens.
-    Trust(Box<Trust>),
+    Trust(Box<TrustBundle>),
     /// Records that a caller lost a right at this revision, which invalidates earlier authorization results.
     RightsReduced(Revision),
     PutQuotas {

@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use portcullis_lease::Configuration;
 use portcullis_model::{
     AccessRequest, AccessReview, AccessReviewId, ClusterId, Deactivation, DeadLetter, Entitlement, EntitlementId,
-    EventPlace, External, Grant, GrantId, Label, Lock, LockId, NodeId, Object, Qualifier, Quotas, Relationship,
-    RequestId, ReviewedGrant, Revision, Risk, Role, RoleId, Route, RouteId, Separation, SeparationId, SigningKeys,
-    Tenant, TenantId, Terms, Timestamp, Trust, Tuple, Webhook, WebhookId, WebhookProgress, WitnessedHead,
+    EventPlace, External, Grant, GrantConstraints, GrantId, Label, Lock, LockId, NodeId, Object, Qualifier, Quotas,
+    Relationship, RequestId, ReviewedGrant, Revision, Risk, Role, RoleId, Route, RouteId, Separation, SeparationId,
+    SigningKeys, Tenant, TenantId, Timestamp, TrustBundle, Tuple, Webhook, WebhookId, WebhookProgress, WitnessedHead,
 };
 use portcullis_schema::{Schema, compile};
 
@@ -27,7 +27,7 @@ pub struct Memory {
     last_stamp: Timestamp,
     cluster: Option<ClusterId>,
     leases: Configuration,
-    trust: Trust,
+    trust: TrustBundle,
     signing_keys: SigningKeys,
     witnessed_heads: BTreeMap<String, WitnessedHead>,
     rights_reduced: Revision,
@@ -59,7 +59,7 @@ struct Contents {
     models: BTreeMap<portcullis_model::Ulid, Model>,
     entitlements: BTreeMap<EntitlementId, Entitlement>,
     requests: BTreeMap<RequestId, AccessRequest>,
-    terms: BTreeMap<GrantId, Terms>,
+    terms: BTreeMap<GrantId, GrantConstraints>,
     separations: BTreeMap<SeparationId, Separation>,
     elevated_only: BTreeSet<RoleId>,
     strict: BTreeSet<EntitlementId>,

@@ -17,8 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use portcullis_model::{
-    Grant, GrantState, Lock, Object, PermissionPattern, RelationName, Relationship, Renewal, RequestState, Revision,
-    Role, RoleId, Subject, TenantId, Terms, Timestamp, TypeName,
+    Grant, GrantConstraints, GrantState, Lock, Object, PermissionPattern, RelationName, Relationship, Renewal,
+    RequestState, Revision, Role, RoleId, Subject, TenantId, Timestamp, TypeName,
 };
 use portcullis_schema::{Edition, Schema, Shared};
 
@@ -424,14 +424,15 @@ fn is_earlier(end: Option<Timestamp>, than: Option<Timestamp>) -> bool {
 }
 
 /// Returns the restored terms with the limits of `later`, if those are tighter.
-fn tightened(restored: &Terms, later: &Terms) -> Option<Terms> {
+fn tightened(restored: &GrantConstraints, later: &GrantConstraints) -> Option<GrantConstraints> {
     // A grant that needed no keep-alives has no agreed end. Its window is shortened instead.
     let agreed_end = restored.agreed_end.map(|end| later.agreed_end.map_or(end, |later| later.min(end)));
     let keep_alive_ms = restored.keep_alive_ms.map(|ms| later.keep_alive_ms.map_or(ms, |later| later.min(ms)));
     let uses_left = restored.uses_left.into_iter().chain(later.uses_left).min();
     let latest = later.renewal.map_or(Timestamp::MAX, |renewal| renewal.latest);
     let renewal = restored.renewal.map(|renewal| Renewal { latest: renewal.latest.min(latest), ..renewal });
-    Some(Terms { renewal, agreed_end, keep_alive_ms, uses_left, ..restored.clone() }).filter(|terms| terms != restored)
+    Some(GrantConstraints { renewal, agreed_end, keep_alive_ms, uses_left, ..restored.clone() })
+        .filter(|terms| terms != restored)
 }
 
 fn elevation<S: State>(state: &S, change: &Change, tenant: &TenantId, put: &Put) -> Read<Option<String>> {

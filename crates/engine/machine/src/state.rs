@@ -5,10 +5,10 @@ use std::sync::Arc;
 use portcullis_lease::Configuration;
 use portcullis_model::{
     AccessRequest, AccessReview, AccessReviewId, ClusterId, Deactivation, DeadLetter, Entitlement, EntitlementId,
-    External, Grant, GrantFilter, GrantId, IdempotencyKey, Label, Lock, LockId, NodeId, Object, Qualifier, Quotas,
-    Relationship, RequestId, ReviewedGrant, Revision, Risk, Role, RoleId, Route, Separation, SigningKeys, Subject,
-    Tenant, TenantId, Terms, Timestamp, Trust, Tuple, TupleFilter, TypeName, Webhook, WebhookId, WebhookProgress,
-    WitnessedHead,
+    External, Grant, GrantConstraints, GrantFilter, GrantId, IdempotencyKey, Label, Lock, LockId, NodeId, Object,
+    Qualifier, Quotas, Relationship, RequestId, ReviewedGrant, Revision, Risk, Role, RoleId, Route, Separation,
+    SigningKeys, Subject, Tenant, TenantId, Timestamp, TrustBundle, Tuple, TupleFilter, TypeName, Webhook, WebhookId,
+    WebhookProgress, WitnessedHead,
 };
 use portcullis_schema::Schema;
 
@@ -51,7 +51,7 @@ pub trait State: crate::idp::Records + crate::openfga::Records + crate::shard::R
     /// The lease configuration, or the default if it was never set.
     fn leases(&self) -> Read<Configuration>;
     /// The trusted certificate authorities and the join tokens.
-    fn trust(&self) -> Read<Trust>;
+    fn trust(&self) -> Read<TrustBundle>;
     /// The keys that sign audit log heads.
     fn signing_keys(&self) -> Read<SigningKeys>;
     /// The latest witnessed head of each other log, ordered by log name.
@@ -171,7 +171,7 @@ pub trait State: crate::idp::Records + crate::openfga::Records + crate::shard::R
     /// A request for access, open or not.
     fn access_request(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<AccessRequest>>;
     /// A grant's constraints other than its window, if it has any.
-    fn terms(&self, tenant: &TenantId, grant: &GrantId) -> Read<Option<Terms>>;
+    fn terms(&self, tenant: &TenantId, grant: &GrantId) -> Read<Option<GrantConstraints>>;
     /// Up to `max` live grants of a group, in the order of their ids.
     fn grouped(&self, tenant: &TenantId, group: &Group, max: usize) -> Read<Vec<GrantId>>;
     /// When the subject's last grant under an entitlement ended.

@@ -16,7 +16,7 @@ use anyhow::{Context, bail};
 use portcullis_bootstrap::serving_state::ServingState;
 use portcullis_cli::values::now;
 use portcullis_cli::{hardening, output};
-use portcullis_model::{Authority, ClusterId, NodeId, Reason, Revision, limit};
+use portcullis_model::{CertificateAuthority, ClusterId, NodeId, Reason, Revision, limit};
 use portcullis_node::{Contents, Rebuild, ShardPlace};
 use portcullis_pki::{ClusterKey, NodeName, PendingKey, authority};
 use portcullis_storage::state::{ReadLimits, Reader};
@@ -190,7 +190,7 @@ fn losses(rebuild: &mut Rebuild, place: &ShardPlace) -> anyhow::Result<Vec<Strin
 }
 
 /// Returns the certificate authorities with their keys encrypted for a cluster id.
-fn reseal(previous: &Contents, key: Option<&ClusterKey>, id: ClusterId) -> anyhow::Result<Vec<Authority>> {
+fn reseal(previous: &Contents, key: Option<&ClusterKey>, id: ClusterId) -> anyhow::Result<Vec<CertificateAuthority>> {
     match (key, previous.authorities.as_slice()) {
         (None, []) => Ok(Vec::new()),
         (None, _) => bail!("the cluster has TLS, but its cluster key is missing, so no certificate can be issued"),
@@ -198,7 +198,7 @@ fn reseal(previous: &Contents, key: Option<&ClusterKey>, id: ClusterId) -> anyho
         (Some(key), all) => {
             let resealed = all.iter().map(|authority| {
                 let private = key.open(previous.cluster, &authority.sealed_key)?;
-                anyhow::Ok(Authority { sealed_key: key.seal(id, &private), ..authority.clone() })
+                anyhow::Ok(CertificateAuthority { sealed_key: key.seal(id, &private), ..authority.clone() })
             });
             resealed.collect::<Result<_, _>>().context("cannot decrypt the key of the certificate authority")
         }

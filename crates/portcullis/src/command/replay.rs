@@ -15,7 +15,7 @@ use portcullis_client::{Client, Error, Kind as ErrorKind, Options, v1};
 use portcullis_decisions::replay::{Compared, ReplayPoint, Replayed};
 use portcullis_decisions::{Answer, Kind, Recorded, Verifier};
 use portcullis_model::limit::CONTEXT_BYTES_MAX as STORED_BYTES_MAX;
-use portcullis_model::{Contextual, GroupId, Revision, Token};
+use portcullis_model::{ConsistencyToken, Contextual, GroupId, Revision};
 use portcullis_node::ROOT_GROUP;
 use portcullis_wire::{timestamp, wire_timestamp};
 use serde_json::json;
@@ -74,7 +74,7 @@ struct Replay {
     /// The shard that wrote the log, if its path tells. An export does not record it.
     group: Option<GroupId>,
     /// For each tenant, its shard and a revision that the shard has reached.
-    reached: RefCell<BTreeMap<String, Token>>,
+    reached: RefCell<BTreeMap<String, ConsistencyToken>>,
 }
 
 pub(super) async fn run(global: &Global, path: &Path) -> anyhow::Result<ExitCode> {
@@ -218,7 +218,7 @@ impl Replay {
             // A linearizable read reflects every revision at which any node has made a decision.
             let fresh = self.call(point, &[], Mode::Linearizable(true)).await?;
             let token = fresh.evaluation.and_then(|evaluation| evaluation.position).map(|position| position.token);
-            let Some(reached) = token.and_then(|token| token.parse::<Token>().ok()) else { return Ok(None) };
+            let Some(reached) = token.and_then(|token| token.parse::<ConsistencyToken>().ok()) else { return Ok(None) };
             self.reached.borrow_mut().insert(point.tenant.clone(), reached);
             if point.revision > reached.revision.0 {
                 return Ok(None);
@@ -236,11 +236,11 @@ impl Replay {
                 return Ok(Some(answer));
             }
         }
-        let token = Token { group: self.group_of(&point.tenant), revision: Revision(point.revision) };
+        let token = ConsistencyToken { group: self.group_of(&point.tenant), revision: Revision(point.revision) };
         self.call(point, items, Mode::AtExact(token.to_string())).await.map(Some)
     }
 
-    fn position(&self, tenant: &str) -> Option<Token> {
+    fn position(&self, tenant: &str) -> Option<ConsistencyToken> {
         self.reached.borrow().get(tenant).copied()
     }
 

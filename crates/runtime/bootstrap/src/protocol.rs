@@ -8,7 +8,7 @@ use anyhow::{Context, anyhow, bail};
 use futures::FutureExt;
 use portcullis_consensus::Peer;
 use portcullis_machine::VERSION_SUPPORTED;
-use portcullis_model::Authority;
+use portcullis_model::CertificateAuthority;
 use portcullis_node::{Applicant, Node};
 use portcullis_pki::tls::{BootstrapTls, Credentials};
 use portcullis_pki::{ClusterKey, NodeCredentials, NodeName, PendingKey, authority};
@@ -129,9 +129,9 @@ impl Admitted {
     pub(super) fn credentials(self, key: PendingKey) -> anyhow::Result<NodeCredentials> {
         let authority = |(certificate, cross_certificate): (Vec<u8>, Vec<u8>)| {
             let fingerprint = authority::fingerprint(&certificate);
-            Authority { fingerprint, certificate, cross_certificate, sealed_key: Vec::new() }
+            CertificateAuthority { fingerprint, certificate, cross_certificate, sealed_key: Vec::new() }
         };
-        let authorities: Vec<Authority> = self.authorities.into_iter().map(authority).collect();
+        let authorities: Vec<CertificateAuthority> = self.authorities.into_iter().map(authority).collect();
         let cluster_key = ClusterKey::from_bytes(&self.cluster_key).context("the cluster key is invalid")?;
         Ok(key.admitted(self.name.parse()?, self.certificate, &authorities, cluster_key))
     }
@@ -198,7 +198,8 @@ impl Responder {
         let name =
             NodeName { cluster: own.name.cluster, node: node.admin().admit_applicant(applicant, deadline).await? };
         tracing::info!(node = name.node.0, "admitted a node that knows the bootstrap secret");
-        let public = |authority: &Authority| (authority.certificate.clone(), authority.cross_certificate.clone());
+        let public =
+            |authority: &CertificateAuthority| (authority.certificate.clone(), authority.cross_certificate.clone());
         Ok(Reply::Admitted(Admitted {
             name: name.to_string(),
             certificate: authority::issue(signer, &own.cluster_key, name, &hosts, &certificate_request, now)?,

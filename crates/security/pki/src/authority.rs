@@ -5,7 +5,7 @@ mod names;
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
-use portcullis_model::{Authority, ClusterId, Fingerprint};
+use portcullis_model::{CertificateAuthority, ClusterId, Fingerprint};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PublicKeyData, SanType, SerialNumber,
@@ -55,9 +55,9 @@ pub fn applicant(request: &[u8]) -> Result<[u8; 32], SignError> {
 pub fn found(
     cluster: ClusterId,
     key: &ClusterKey,
-    before: Option<&Authority>,
+    before: Option<&CertificateAuthority>,
     now: SystemTime,
-) -> Result<Authority, SignError> {
+) -> Result<CertificateAuthority, SignError> {
     let keys = KeyPair::generate()?;
     let suffix: [u8; 4] = random();
     let mut params = CertificateParams::default();
@@ -73,7 +73,7 @@ pub fn found(
         None => Vec::new(),
     };
     let sealed_key = key.seal(cluster, keys.serialized_der());
-    Ok(Authority { fingerprint: fingerprint(&certificate), certificate, cross_certificate, sealed_key })
+    Ok(CertificateAuthority { fingerprint: fingerprint(&certificate), certificate, cross_certificate, sealed_key })
 }
 
 /// Creates a CA before its cluster exists. Returns its certificate and its private key in PEM, which [`take`] imports.
@@ -86,7 +86,7 @@ pub fn generate_pem(now: SystemTime) -> Result<(String, String), SignError> {
 }
 
 /// Imports an existing CA from its certificate and private key in PEM.
-pub fn take(pem: &str, cluster: ClusterId, key: &ClusterKey) -> Result<Authority, SignError> {
+pub fn take(pem: &str, cluster: ClusterId, key: &ClusterKey) -> Result<CertificateAuthority, SignError> {
     let certificate = CertificateDer::from_pem_slice(pem.as_bytes());
     let certificate = certificate.map_err(|_| SignError::Authority("there is no certificate"))?.to_vec();
     let parsed = parse(&certificate)?;
@@ -100,7 +100,12 @@ pub fn take(pem: &str, cluster: ClusterId, key: &ClusterKey) -> Result<Authority
         return Err(SignError::Authority("the private key belongs to another certificate"));
     }
     let sealed_key = key.seal(cluster, keys.serialized_der());
-    Ok(Authority { fingerprint: fingerprint(&certificate), certificate, cross_certificate: Vec::new(), sealed_key })
+    Ok(CertificateAuthority {
+        fingerprint: fingerprint(&certificate),
+        certificate,
+        cross_certificate: Vec::new(),
+        sealed_key,
+    })
 }
 
 /// Like [`take`], for a running cluster, which must not adopt a CA that would cut its nodes off. The previous CA, if any,
@@ -109,9 +114,9 @@ pub fn import(
     pem: &str,
     cluster: ClusterId,
     key: &ClusterKey,
-    before: Option<&Authority>,
+    before: Option<&CertificateAuthority>,
     now: SystemTime,
-) -> Result<Authority, SignError> {
+) -> Result<CertificateAuthority, SignError> {
     let mut authority = take(pem, cluster, key)?;
     let Signer { certificate, keys } = Signer::new(&authority, key, cluster)?;
     if !Validity::of(&authority.certificate).is_some_and(|validity| (validity.begins..validity.ends).contains(&now)) {
@@ -142,7 +147,7 @@ pub(crate) fn names_issuer(certificate: &[u8], issuer: &[u8]) -> bool {
 /// Issues a node certificate for a DER-encoded PKCS#10 request, and returns it in DER. Only the request's public key is
 /// used. `hosts` are the names and addresses at which clients reach the node.
 pub fn issue(
-    authority: &Authority,
+    authority: &CertificateAuthority,
     key: &ClusterKey,
     name: NodeName,
     hosts: &[String],
@@ -173,7 +178,7 @@ struct Signer<'a> {
 }
 
 impl<'a> Signer<'a> {
-    fn new(authority: &'a Authority, key: &ClusterKey, cluster: ClusterId) -> Result<Self, SignError> {
+    fn new(authority: &'a CertificateAuthority, key: &ClusterKey, cluster: ClusterId) -> Result<Self, SignError> {
         let private = key.open(cluster, &authority.sealed_key)?;
         Ok(Self { certificate: parse(&authority.certificate)?, keys: KeyPair::try_from(private.as_slice())? })
     }

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use portcullis_model::{Authority, ClusterId, NodeId};
+use portcullis_model::{CertificateAuthority, ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::authority::{self, SignError};
@@ -16,7 +16,7 @@ pub struct Migration {
     pub cluster: ClusterId,
     /// The key that encrypts the cluster's secrets from now on.
     pub cluster_key: ClusterKey,
-    pub authority: Authority,
+    pub authority: CertificateAuthority,
 }
 
 /// The file format.
@@ -50,7 +50,7 @@ impl Migration {
         let sealed_key = bytes(&written.sealed_key)?;
         cluster_key.open(cluster, &sealed_key).ok()?;
         let fingerprint = authority::fingerprint(&certificate);
-        let authority = Authority { fingerprint, certificate, cross_certificate: Vec::new(), sealed_key };
+        let authority = CertificateAuthority { fingerprint, certificate, cross_certificate: Vec::new(), sealed_key };
         Some(Self { cluster, cluster_key, authority })
     }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use portcullis_model::{Authority, ClusterId, NodeId};
+use portcullis_model::{CertificateAuthority, ClusterId, NodeId};
 use rcgen::{CertificateParams, KeyPair};
 use serde::{Deserialize, Serialize};
 use x509_parser::prelude::{FromDer, X509Certificate};
@@ -42,7 +42,7 @@ pub struct NodeCredentials {
     /// The key that decrypts the cluster's secrets.
     pub cluster_key: ClusterKey,
     /// The CA that this node created for a cluster that is not initialized yet.
-    pub founding: Option<Authority>,
+    pub founding: Option<CertificateAuthority>,
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -126,7 +126,7 @@ impl PendingKey {
         self,
         name: NodeName,
         certificate: Vec<u8>,
-        authorities: &[Authority],
+        authorities: &[CertificateAuthority],
         cluster_key: ClusterKey,
     ) -> NodeCredentials {
         let cross_certificate = authorities.last().map_or_default(|signer| signer.cross_certificate.clone());
@@ -170,7 +170,7 @@ impl NodeCredentials {
     /// hosts. Until the cluster has a CA, the one that this node keeps for it signs.
     pub fn renewed(
         &self,
-        authorities: &[Authority],
+        authorities: &[CertificateAuthority],
         hosts: &[String],
         now: SystemTime,
     ) -> Result<Option<Self>, NodeCredentialsError> {
@@ -254,7 +254,7 @@ impl NodeCredentials {
                     let certificate = bytes(certificate)?;
                     let fingerprint = authority::fingerprint(&certificate);
                     let sealed_key = bytes(sealed_key)?;
-                    Some(Authority { fingerprint, certificate, cross_certificate: Vec::new(), sealed_key })
+                    Some(CertificateAuthority { fingerprint, certificate, cross_certificate: Vec::new(), sealed_key })
                 }
                 None => None,
             };

@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use portcullis_client::{Client, Error, Watch, v1};
-use portcullis_model::{Token, limit};
+use portcullis_model::{ConsistencyToken, limit};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -67,7 +67,7 @@ impl Desired {
 type Message = Option<v1::WatchResponse>;
 
 /// The grants in effect by id, and the revision of their first page.
-type Listing = (BTreeMap<String, ActiveGrant>, Option<Token>);
+type Listing = (BTreeMap<String, ActiveGrant>, Option<ConsistencyToken>);
 
 pub(crate) struct Follower {
     client: Client,
@@ -76,7 +76,7 @@ pub(crate) struct Follower {
     timing: Timing,
     desired: watch::Sender<Desired>,
     /// When the last list began, and the revision of its first page; `None` if another is needed.
-    listed: Option<(Instant, Option<Token>)>,
+    listed: Option<(Instant, Option<ConsistencyToken>)>,
     /// When the watch last delivered a message.
     watched: Option<Instant>,
     /// See [`has_same_coverage`].
@@ -269,7 +269,11 @@ impl Follower {
 /// Returns whether the tenant has no locks, or they certainly cover what they did at `listed`. An expiry counts as a deletion.
 ///
 /// `changes` is a separate watch, so that a bulk load of relationships delays no revocation. It must be dropped after `false`.
-async fn has_same_coverage(client: &Client, listed: Option<Token>, changes: &mut Option<Watch>) -> Result<bool, Error> {
+async fn has_same_coverage(
+    client: &Client,
+    listed: Option<ConsistencyToken>,
+    changes: &mut Option<Watch>,
+) -> Result<bool, Error> {
     use v1::ChangeKind::{Lock, Relationship, RiskScore, Schema};
     let page = client.list_locks(v1::ListLocksRequest { page_size: 1, ..v1::ListLocksRequest::default() }).await?;
     if page.locks.is_empty() {
@@ -325,7 +329,7 @@ async fn list(client: &Client, selectors: BTreeSet<(String, String)>) -> Result<
     Ok((grants, first))
 }
 
-fn token(position: &v1::Position) -> Option<Token> {
+fn token(position: &v1::Position) -> Option<ConsistencyToken> {
     position.token.parse().ok()
 }
 
@@ -358,7 +362,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_message_is_ignored_only_if_a_list_of_the_same_shard_includes_it() {
-        let token = |group, revision| Token { group: GroupId(group), revision: Revision(revision) };
+        let token = |group, revision| ConsistencyToken { group: GroupId(group), revision: Revision(revision) };
         let timing = Timing { max_silence: Duration::from_mins(1), reconcile_every: Duration::from_mins(1) };
         for (watched, lists_again) in [(token(1, 9), false), (token(1, 51), true), (token(2, 9), true)] {
             let client = Client::new(Options::new(["127.0.0.1:1"])).unwrap();

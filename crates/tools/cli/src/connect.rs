@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use anyhow::Context;
-use portcullis_client::{Certificate, Client, Credential, Options, Trust};
+use portcullis_client::{Certificate, Client, Credential, Options, TrustBundle};
 
 use crate::global::Global;
 
@@ -27,7 +27,7 @@ pub fn options(endpoints: &[String], global: &Global) -> anyhow::Result<Options>
     options.tenant.clone_from(&global.tenant);
     options.run_as.clone_from(&global.run_as);
     options.timeout = global.timeout;
-    options.trust = read(global.ca_file.as_deref(), "--ca-file")?.map(Trust::Authorities);
+    options.trust = read(global.ca_file.as_deref(), "--ca-file")?.map(TrustBundle::Authorities);
     options.credential = credential(global)?;
     let chain = read(global.certificate_file.as_deref(), "--certificate-file")?;
     let private_key = read(global.certificate_key_file.as_deref(), "--certificate-key-file")?;

@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use portcullis_client::{Client, Credential, Options, Trust, v1};
+use portcullis_client::{Client, Credential, Options, TrustBundle, v1};
 
 use super::node::NodeInfo;
 
@@ -45,7 +45,7 @@ impl Secured {
         let pem = fs::read_to_string(&self.authorities)
             .with_context(|| format!("cannot read `{}`", self.authorities.display()))?;
         let credential = fs::read_to_string(&self.api_key).ok().map(|key| Credential::new(key.trim()));
-        Ok(Options { trust: Some(Trust::Authorities(pem)), credential, ..options })
+        Ok(Options { trust: Some(TrustBundle::Authorities(pem)), credential, ..options })
     }
 
     /// Returns a node's TLS flags. A node that has not joined yet gets a join token from the `first` node.

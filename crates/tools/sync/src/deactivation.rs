@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use portcullis_client::v1;
 use portcullis_machine::Impact;
-use portcullis_model::{Relationship, Token, Tuple};
+use portcullis_model::{ConsistencyToken, Relationship, Tuple};
 
 use crate::Synchronizer;
 use crate::database::literal;
@@ -70,7 +70,7 @@ impl Session<'_> {
 
     /// Suppresses those rows of a deactivated subject that the tenant lacked at `token`.
     pub(crate) async fn suppress(&mut self, subject: &str, rows: &[Relationship], token: &str) -> anyhow::Result<()> {
-        self.refresh_relations_to(token.parse::<Token>()?.revision.0).await?;
+        self.refresh_relations_to(token.parse::<ConsistencyToken>()?.revision.0).await?;
         let stored = self.stored(subject, token).await?;
         for row in rows.iter().filter(|row| !stored.contains(*row)) {
             if matches!(self.relations.impact(row), Some(Impact::Gives | Impact::Both)) {

@@ -12,7 +12,7 @@ use futures::FutureExt;
 use portcullis_client::{Watch, v1};
 use portcullis_machine::Impact;
 use portcullis_machine::fencing::ROLE_PREFIX;
-use portcullis_model::{GroupId, Relationship, Token, Tuple};
+use portcullis_model::{ConsistencyToken, GroupId, Relationship, Tuple};
 use serde::{Deserialize, Serialize};
 use v1::change::Change;
 
@@ -117,7 +117,7 @@ impl Session<'_> {
         }
         let fenced = self.acquire_fence().await?;
         let created = self.fence_created().await?.context("the fencing token was deleted")?;
-        let watched: Token = self.state.watched.as_deref().unwrap_or_default().parse()?;
+        let watched: ConsistencyToken = self.state.watched.as_deref().unwrap_or_default().parse()?;
         let is_same = self.state.fence_created.is_none_or(|known| known == created)
             && watched.group == self.history.group
             && watched.revision.0 < fenced.revision;
@@ -237,7 +237,10 @@ impl Session<'_> {
 
     async fn observe(&mut self, message: v1::WatchResponse) -> anyhow::Result<()> {
         let position = message.position.context("the node sent no position")?;
-        ensure!(position.token.parse::<Token>()?.group == self.history.group, "the tenant has moved to another shard");
+        ensure!(
+            position.token.parse::<ConsistencyToken>()?.group == self.history.group,
+            "the tenant has moved to another shard"
+        );
         let at = message.committed_at.unwrap_or_default();
         let actor = message.actor.unwrap_or_default();
         let announcement = serde_json::from_str::<Announcement>(&message.metadata).ok();

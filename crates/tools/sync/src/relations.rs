@@ -8,7 +8,9 @@ use anyhow::Context;
 use portcullis_client::{Client, v1};
 use portcullis_machine::Impact;
 use portcullis_machine::command::Update;
-use portcullis_model::{CaveatUse, Qualifier, RelationName, Relationship, Subject, Timestamp, Token, Tuple, TypeName};
+use portcullis_model::{
+    CaveatUse, ConsistencyToken, Qualifier, RelationName, Relationship, Subject, Timestamp, Tuple, TypeName,
+};
 use portcullis_schema::{AllowedSubject, Schema, SubjectKind};
 use serde::Deserialize;
 
@@ -34,7 +36,7 @@ pub(crate) struct Relations {
     /// What a new row does in each relation.
     pub(crate) impacts: BTreeMap<OwnedRelation, Impact>,
     /// The impacts are at least this recent. Grants and entitlements change them too, and are not watched.
-    pub(crate) read_at: Token,
+    pub(crate) read_at: ConsistencyToken,
     /// The relations whose rows affect others than their subjects, through an arrow or as containers.
     followed: BTreeSet<OwnedRelation>,
     /// Those that a permission subtracts.

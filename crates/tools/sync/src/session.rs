@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use portcullis_client::v1;
 use portcullis_machine::Impact;
-use portcullis_model::Token;
+use portcullis_model::ConsistencyToken;
 use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 
@@ -115,7 +115,7 @@ impl Synchronizer {
                 "the running process writes to cluster {cluster}, but `--endpoint` leads to cluster {own}: give the endpoint \
                  that `portcullis sync run` has"
             );
-            if is_fresh && watched.parse::<Token>()?.revision.0 >= revision {
+            if is_fresh && watched.parse::<ConsistencyToken>()?.revision.0 >= revision {
                 return Ok(true);
             }
             sleep(STANDBY_POLL).await;

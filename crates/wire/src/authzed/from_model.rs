@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use portcullis_model::{Context, GroupId, Object, Revision, Subject, Token, Tuple, Value};
+use portcullis_model::{ConsistencyToken, Context, GroupId, Object, Revision, Subject, Tuple, Value};
 use prost_types::value::Kind;
 use prost_types::{ListValue, Struct, Value as ProtoValue};
 
@@ -15,7 +15,7 @@ const EXACT_INTEGER_MAX: u64 = 1 << 53;
 
 /// Returns the `ZedToken` for a revision.
 pub fn zed_token(group: GroupId, revision: Revision) -> v1::ZedToken {
-    v1::ZedToken { token: Token { group, revision }.to_string() }
+    v1::ZedToken { token: ConsistencyToken { group, revision }.to_string() }
 }
 
 /// Wraps a pagination token in a cursor.

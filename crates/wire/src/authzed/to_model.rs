@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use portcullis_model::{
     CaveatUse, Context, ContextError, Object, ObjectKey, Prefix, Qualifier, RelationName, Relationship, Subject,
-    SubjectFilter, Tuple, TupleFilter, Value, Which,
+    SubjectFilter, SubjectIdSelector, Tuple, TupleFilter, Value,
 };
 use prost_types::value::Kind;
 use prost_types::{Struct, Value as Given};
@@ -127,8 +127,8 @@ fn subject_filter(name: &str, given: &v1::SubjectFilter) -> Result<SubjectFilter
         object_type: field(&format!("{name}.subject_type"), &given.subject_type)?,
         which: match given.optional_subject_id.as_str() {
             "" => None,
-            "*" => Some(Which::Wildcard),
-            id => Some(Which::One(field::<ObjectKey>(&id_name, id)?)),
+            "*" => Some(SubjectIdSelector::Wildcard),
+            id => Some(SubjectIdSelector::One(field::<ObjectKey>(&id_name, id)?)),
         },
         relation: relation.transpose()?,
     })

@@ -15,7 +15,9 @@ use portcullis_machine::shard::{
     ShardCommand,
 };
 use portcullis_machine::{Change, Command, Envelope, Stamp, State, VERSION_SUPPORTED};
-use portcullis_model::{Actor, ClusterId, GrantFilter, GrantId, GroupId, NodeId, Revision, TenantId, Token, Verified};
+use portcullis_model::{
+    Actor, ClusterId, ConsistencyToken, GrantFilter, GrantId, GroupId, NodeId, Revision, TenantId, Verified,
+};
 
 use super::Mutant;
 use super::properties::Violation;
@@ -44,7 +46,7 @@ pub(super) struct Cluster {
     pub(super) rights: BTreeMap<GrantId, (TenantId, Revision)>,
     pub(super) parents: BTreeSet<[Revision; 2]>,
     /// Every write to a tenant, which stands for a revocation. Each creates the role that is named after its index.
-    pub(super) writes: Vec<(Revision, Token)>,
+    pub(super) writes: Vec<(Revision, ConsistencyToken)>,
     trace: Vec<Rc<str>>,
 }
 
@@ -304,7 +306,8 @@ impl Cluster {
                 let write = role(&format!("w{}", self.writes.len()));
                 assert!(self.group(shard).apply(&tenant, write), "{}", self.trace());
                 self.note(format!("write {} to {tenant} in {shard}", self.writes.len()));
-                self.writes.push((generation, Token { group: shard, revision: self.groups[&shard].revision }));
+                self.writes
+                    .push((generation, ConsistencyToken { group: shard, revision: self.groups[&shard].revision }));
                 self.back_up(shard);
             }
         }

@@ -8,7 +8,8 @@ use portcullis_machine::elevation::Put;
 use portcullis_machine::shard::{self, Progress, moves};
 use portcullis_machine::{Change, Effect, idp, openfga};
 use portcullis_model::{
-    AccessRequest, Entitlement, Grant, GrantState, GroupId, Qualifier, Relationship, RequestState, TenantId, Terms,
+    AccessRequest, Entitlement, Grant, GrantConstraints, GrantState, GroupId, Qualifier, Relationship, RequestState,
+    TenantId,
 };
 
 use super::model::{self, Edge, Facts, Moment, SYSTEM};
@@ -37,7 +38,7 @@ pub(super) struct State {
 pub(super) struct Records {
     pub(super) entitlements: BTreeMap<String, Arc<Entitlement>>,
     pub(super) requests: BTreeMap<String, Request>,
-    pub(super) terms: BTreeMap<String, Arc<Terms>>,
+    pub(super) terms: BTreeMap<String, Arc<GrantConstraints>>,
     /// Every grant, also if it has ended.
     pub(super) issued: BTreeMap<String, Arc<Grant>>,
     /// The strict entitlements.

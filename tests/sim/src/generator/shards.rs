@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use portcullis_machine::shard::ShardCommand;
 use portcullis_machine::shard::moves::Put;
 use portcullis_machine::{Change, Command, Effect};
-use portcullis_model::{AccessRequest, GroupId, Token};
+use portcullis_model::{AccessRequest, ConsistencyToken, GroupId};
 use portcullis_node::ROOT_GROUP;
 
 use super::call::{Call, Failure, Reply, text};
@@ -25,7 +25,7 @@ pub(super) type Ledgers = BTreeMap<GroupId, Ledger>;
 pub(super) fn named_by(reply: &Reply) -> Option<GroupId> {
     let last = reply.messages.last()?;
     let token = last["position"]["token"].as_str().or(last["evaluation"]["position"]["token"].as_str())?;
-    Some(token.parse::<Token>().ok()?.group)
+    Some(token.parse::<ConsistencyToken>().ok()?.group)
 }
 
 /// Returns the shards that may have answered a call, which lasted from the revisions `first` to `last`.

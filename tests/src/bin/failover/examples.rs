@@ -4,7 +4,7 @@ use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use portcullis_client::{Client, Credential, Options, Trust, v1};
+use portcullis_client::{Client, Credential, Options, TrustBundle, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 use tokio::process::Command;
@@ -39,7 +39,7 @@ async fn secured_with_a_dead_node(mut example: Command) -> anyhow::Result<()> {
     // A node adds the name to its certificate shortly after it starts.
     for id in [2, 3] {
         let endpoint = cluster.node(id).client_address.replace("127.0.0.1", "localhost");
-        let trust = Some(Trust::Authorities(std::fs::read_to_string(cluster.authorities(id))?));
+        let trust = Some(TrustBundle::Authorities(std::fs::read_to_string(cluster.authorities(id))?));
         let options = Options { trust, credential: Some(Credential::new(&key)), ..Options::new([endpoint]) };
         Client::new(Options { timeout: WAIT_TIMEOUT, ..options })?.status(v1::StatusRequest {}).await?;
     }

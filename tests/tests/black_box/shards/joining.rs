@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::{bail, ensure};
 use futures::stream;
-use portcullis_client::{Client, Options, Trust, v1};
+use portcullis_client::{Client, Options, TrustBundle, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 use portcullis_wire::authzed::v1::check_permission_response::Permissionship;
@@ -166,7 +166,7 @@ impl Joining {
 
         fleet.start_adjusted('a', 1, FORMED, delay("state.entry.before-apply").await?)?;
         fleet.start_adjusted('c', 3, FORMED, delay("state.entry.before-apply").await?)?;
-        let trust = fleet.read("DIR/secrets/ca.crt").map(Trust::Authorities);
+        let trust = fleet.read("DIR/secrets/ca.crt").map(TrustBundle::Authorities);
         let channel = Client::new(Options { trust, ..Options::new([fleet.expand("NET.3:8620")]) })?.channel();
         let admin = fleet.read("DIR/secrets/admin.key").unwrap_or_default();
         Ok(Self { _fleet: fleet, channel, admin, revoked, newer })

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use portcullis_machine::Effect;
-use portcullis_model::{GroupId, Revision, TenantId, Token, limit};
+use portcullis_model::{ConsistencyToken, GroupId, Revision, TenantId, limit};
 use portcullis_service::{
     Call, ChangeKind, Commit, Error, Service, Stream, WatchEvent, WatchFilter, Watched, error as native, size,
 };
@@ -39,7 +39,9 @@ async fn watch(
     let kinds: BTreeSet<WatchKind> =
         message.optional_update_kinds.iter().enumerate().map(kind).collect::<Result<_, _>>()?;
     let since = message.optional_start_cursor.as_ref().filter(|since| !since.token.is_empty());
-    let since = since.map(|since| portcullis_wire::field::<Token>("optional_start_cursor", &since.token)).transpose();
+    let since = since
+        .map(|since| portcullis_wire::field::<ConsistencyToken>("optional_start_cursor", &since.token))
+        .transpose();
     let since = since.map_err(native::field)?;
     let watch_filter = watch_filter(message, &kinds).map_err(native::field)?;
     let watched =

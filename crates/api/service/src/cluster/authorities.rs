@@ -1,7 +1,7 @@
 //! Rotating, listing and dropping the certificate authorities that sign node certificates.
 
 use portcullis_machine::command::{DropAuthority, InstallAuthority};
-use portcullis_model::{Authority, Fingerprint, TenantId, Trust};
+use portcullis_model::{CertificateAuthority, Fingerprint, TenantId, TrustBundle};
 use portcullis_pki::authority;
 use portcullis_pki::tls::Credentials;
 use portcullis_wire::{self as wire, v1};
@@ -66,7 +66,7 @@ pub(crate) async fn drop(call: Call<v1::DropAuthorityRequest>) -> Result<v1::Dro
 }
 
 /// Converts a certificate authority to its wire form, without the private key.
-pub(crate) fn wire(authority: &Authority) -> v1::Authority {
+pub(crate) fn wire(authority: &CertificateAuthority) -> v1::Authority {
     v1::Authority {
         fingerprint: authority.fingerprint.to_string(),
         certificate: authority.certificate.clone(),
@@ -75,6 +75,6 @@ pub(crate) fn wire(authority: &Authority) -> v1::Authority {
 }
 
 /// Reads the cluster's latest trust state: its certificate authorities and join tokens.
-pub(crate) async fn trust(call: &CallContext) -> Result<Trust, Error> {
+pub(crate) async fn trust(call: &CallContext) -> Result<TrustBundle, Error> {
     call.node.admin().trust(call.deadline).await.map_err(|error| call.record_failure(error::view(&error)))
 }

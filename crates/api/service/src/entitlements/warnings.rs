@@ -1,6 +1,6 @@
 //! Warnings about an entitlement that was written.
 
-use portcullis_model::{Justification, Narrowed, Policy, TenantId};
+use portcullis_model::{Justification, NarrowingPolicy, Policy, TenantId};
 use portcullis_node::Source;
 use portcullis_wire::v1;
 
@@ -65,9 +65,9 @@ fn settings(policy: &Policy) -> Vec<(&'static str, String)> {
         (
             "on-narrow",
             match policy.narrowed {
-                Narrowed::Keep => None,
-                Narrowed::Clamp => Some("clamp".to_owned()),
-                Narrowed::Revoke => Some("revoke".to_owned()),
+                NarrowingPolicy::Keep => None,
+                NarrowingPolicy::Clamp => Some("clamp".to_owned()),
+                NarrowingPolicy::Revoke => Some("revoke".to_owned()),
             },
         ),
     ];

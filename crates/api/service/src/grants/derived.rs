@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use portcullis_machine::elevation::Progress;
-use portcullis_model::{Grant, GrantId, GrantState, Revision, TenantId, Token, WebhookId, limit};
+use portcullis_model::{ConsistencyToken, Grant, GrantId, GrantState, Revision, TenantId, WebhookId, limit};
 use portcullis_node::{Confirmation, Confirmations, DecideError, Freshness, Node, Source, Suspension, ViewError};
 use portcullis_wire::v1;
 use tokio::time::Instant;
@@ -40,7 +40,7 @@ impl Derived {
         if grants.is_empty() {
             return Self::default();
         }
-        let then = Freshness::Exactly(Token { group: node.group_id(), revision });
+        let then = Freshness::Exactly(ConsistencyToken { group: node.group_id(), revision });
         let deadline = Instant::now() + Duration::from_millis(limit::CHECK_DEADLINE_MS);
         Self::if_readable(node, then, tenant, grants, deadline).await
     }

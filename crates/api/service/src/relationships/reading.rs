@@ -1,7 +1,7 @@
 //! Paged reads of relationships at a single revision, however long the read takes.
 
 use futures::stream::{self, StreamExt, TryStreamExt};
-use portcullis_model::{TenantId, Token, Tuple, TupleFilter};
+use portcullis_model::{ConsistencyToken, TenantId, Tuple, TupleFilter};
 use portcullis_node::facets::Reads;
 use portcullis_node::{ChangeKind, Freshness, Position, Residence, ViewError, WatchFilter};
 use portcullis_wire::{page, page_token};
@@ -12,7 +12,7 @@ use crate::{Error, Stream, error, paging};
 pub enum ReadStart {
     First(Freshness),
     /// After a given relationship, at a given revision.
-    After(Token, Vec<u8>),
+    After(ConsistencyToken, Vec<u8>),
 }
 
 impl ReadStart {
@@ -31,7 +31,7 @@ impl ReadStart {
 
 #[derive(Clone)]
 pub struct Cursors {
-    pub token: Token,
+    pub token: ConsistencyToken,
     /// The list that the cursors name.
     list: String,
 }

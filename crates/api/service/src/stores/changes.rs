@@ -1,6 +1,6 @@
 //! The changes of a store's tuples, in log order.
 
-use portcullis_model::{GroupId, Revision, TenantId, Timestamp, Token, TypeName};
+use portcullis_model::{ConsistencyToken, GroupId, Revision, TenantId, Timestamp, TypeName};
 use portcullis_node::{ChangeKind, Part, Position, TupleChange, ViewError, WatchFilter};
 use tokio::time::Instant;
 
@@ -52,14 +52,18 @@ impl CallContext {
         let group = self.node.group_id();
         let read_upto =
             |after: ChangePosition| Revision(after.revision.0.saturating_sub(u64::from(after.index != LAST)));
-        let token = query.after.map(|after| Position::Token(Token { group: after.group, revision: read_upto(after) }));
+        let token = query
+            .after
+            .map(|after| Position::Token(ConsistencyToken { group: after.group, revision: read_upto(after) }));
         let mut resumed = None;
         if let Some(position) = token.or(query.start.map(Position::Time)) {
             let kinds = [ChangeKind::Relationship].into();
             let types = query.object_type.iter().cloned().collect();
             let filter = WatchFilter { kinds, types, relationships: Vec::new() };
             resumed = match self.node.shards().resume(store, position, Some(&filter), self.deadline).await {
-                Ok(token) => token.map(|Token { group, revision }| ChangePosition { group, revision, index: LAST }),
+                Ok(token) => {
+                    token.map(|ConsistencyToken { group, revision }| ChangePosition { group, revision, index: LAST })
+                }
                 Err(moved) if query.after.is_some() => return Ok(TupleChanges::Moved(moved)),
                 Err(moved) => return Err(moved.into()),
             };

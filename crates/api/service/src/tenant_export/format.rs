@@ -7,10 +7,10 @@ use portcullis_machine::elevation::{ApprovalRules, CallerGroups, RequestGroups, 
 use portcullis_machine::import::{GrantRecord, Record, RecordKind, RequestRecord};
 use portcullis_machine::openfga::{Assertion, Model, Store};
 use portcullis_model::{
-    AccessRequest, AccessReview, AccessReviewState, Actor, Alternative, Deactivation, Entitlement, External, Fate,
-    Grant, GrantFilter, GrantId, GrantState, Justification, Lock, Narrowed, Policy, Quota, Quotas, Renewal,
-    RequestState, Review, ReviewDecision, ReviewedGrant, Risk, Role, Route, RouteSpec, Separation, SeparationKind,
-    Span, Step, Terms, Verdict, Verified, Window,
+    AccessRequest, AccessReview, AccessReviewState, Actor, ApprovalRule, Deactivation, DurationLimits, Entitlement,
+    External, Grant, GrantConstraints, GrantFilter, GrantId, GrantState, Justification, Lock, NarrowingPolicy, Policy,
+    Quota, Quotas, Renewal, RequestState, Review, ReviewDecision, ReviewOutcome, ReviewedGrant, Risk, Role, Route,
+    RouteSpec, Separation, SeparationKind, Step, Verdict, Verified, Window,
 };
 use portcullis_wire::openfga;
 use serde_json::Value;
@@ -130,9 +130,9 @@ objects! {
         request_ttl_ms: "request_ttl_ms", holders_max: "holders_max", cool_down_ms: "cool_down_ms", uses_max: "uses_max",
         keep_alive_ms: "keep_alive_ms", schedule: "schedule"; flat duration, narrowed
     };
-    Span { least_ms: "min_duration_ms", usual_ms: "default_duration_ms", most_ms: "max_duration_ms" };
+    DurationLimits { least_ms: "min_duration_ms", usual_ms: "default_duration_ms", most_ms: "max_duration_ms" };
     Step { alternatives: "rules" };
-    Alternative { approvals: "approvals", denials: "denials", reviewers: "reviewers" };
+    ApprovalRule { approvals: "approvals", denials: "denials", reviewers: "reviewers" };
     Actor { caller: "caller", on_behalf_of: "on_behalf_of", verified: "verified" };
     Lock { id: "id", target: "target", end: "end", reason: "reason", locked_by: "created_by", locked_at: "created_at" }
         reset(created);
@@ -172,9 +172,9 @@ objects! {
 
 variants! {
     SeparationKind by "kind" { Static: "static", Dynamic: "dynamic" }
-    Narrowed by "on_narrow" { Keep: "keep", Clamp: "clamp", Revoke: "revoke" }
+    NarrowingPolicy by "on_narrow" { Keep: "keep", Clamp: "clamp", Revoke: "revoke" }
     Verdict by "verdict" { Approve: "approve", Deny: "deny" }
-    Fate by "outcome" { Keep: "keep", Revoke: "revoke" }
+    ReviewOutcome by "outcome" { Keep: "keep", Revoke: "revoke" }
     GrantState by "state" {
         Scheduled: "scheduled",
         Active: "active",
@@ -251,7 +251,16 @@ impl Fields for GrantRecord {
     fn write_fields(&self, out: &mut Writer<'_>) {
         let Self { grant, terms, entitlement_deleted } = self;
         grant.write_fields(out);
-        let Some(Terms { grant: _, entitlement, session, tags, renewal, agreed_end, keep_alive_ms, uses_left }) = terms
+        let Some(GrantConstraints {
+            grant: _,
+            entitlement,
+            session,
+            tags,
+            renewal,
+            agreed_end,
+            keep_alive_ms,
+            uses_left,
+        }) = terms
         else {
             return;
         };
@@ -271,7 +280,7 @@ impl Fields for GrantRecord {
         let Some(tags) = fields.field("tags")? else {
             return Ok(Self { grant, terms: None, entitlement_deleted: false });
         };
-        let terms = Terms {
+        let terms = GrantConstraints {
             grant: grant.id.clone(),
             tags,
             session: fields.field("session")?,

@@ -1,12 +1,12 @@
 //! The wire form of the record that an event is about.
 
 use portcullis_machine::event::About;
-use portcullis_model::Terms;
+use portcullis_model::GrantConstraints;
 use portcullis_wire as wire;
 use portcullis_wire::v1::event_data;
 
 /// Converts the object to its wire form. `terms` are the constraints of a grant.
-pub(super) fn object(about: &About<'_>, terms: Option<&Terms>) -> event_data::Object {
+pub(super) fn object(about: &About<'_>, terms: Option<&GrantConstraints>) -> event_data::Object {
     match about {
         About::Grant(grant) => event_data::Object::Grant(Box::new(wire::wire_grant_under(grant, terms))),
         About::Role(role, elevated_only) => event_data::Object::Role(wire::wire_role(role, *elevated_only)),

@@ -8,7 +8,7 @@ use portcullis_machine::Change;
 use portcullis_machine::event::{About, event};
 use portcullis_model::GroupId;
 use portcullis_model::{
-    Actor, ClusterId, EventPlace, Reason, Revision, TenantId, Terms, Timestamp, Webhook, WebhookUrl, limit,
+    Actor, ClusterId, EventPlace, GrantConstraints, Reason, Revision, TenantId, Timestamp, Webhook, WebhookUrl, limit,
 };
 use portcullis_node::{Node, ROOT_GROUP};
 use portcullis_pki::ClusterKey;
@@ -123,7 +123,7 @@ impl EventSender {
         cluster: ClusterId,
         change: &Change,
         effect: u32,
-        terms: Option<&Terms>,
+        terms: Option<&GrantConstraints>,
     ) -> Result<(), SendError> {
         let event = event(change, effect).expect("INVARIANT: only events are queued for delivery");
         let mut object = object(&event.about, terms);

@@ -12,8 +12,8 @@ use portcullis_machine::command::{
 use portcullis_machine::shard::{RegisterNode, Registration};
 use portcullis_machine::{Operation, Proposal, Refusal, placeholder};
 use portcullis_model::{
-    Authority, BuiltInRole, ClusterId, Grant, GrantFilter, GrantId, IdempotencyKey, NodeId, Object, Region, Right,
-    Subject, TenantId, Trust,
+    BuiltInRole, CertificateAuthority, ClusterId, Grant, GrantFilter, GrantId, IdempotencyKey, NodeId, Object, Region,
+    Right, Subject, TenantId, TrustBundle,
 };
 use portcullis_storage::codec;
 use tokio::time::Instant;
@@ -78,7 +78,7 @@ impl Admin<'_> {
     /// that authenticates nodes. Calling this again adds the administrator if the cluster has none.
     pub async fn initialise(
         self,
-        founded: Option<(ClusterId, Authority)>,
+        founded: Option<(ClusterId, CertificateAuthority)>,
         admin: Option<Object>,
         deadline: Instant,
     ) -> Result<ClusterId, AdministerError> {
@@ -155,7 +155,7 @@ impl Admin<'_> {
     }
 
     /// Installs the cluster's first CA, unless it already has one.
-    async fn install_first(self, authority: Authority, deadline: Instant) -> Result<(), AdministerError> {
+    async fn install_first(self, authority: CertificateAuthority, deadline: Instant) -> Result<(), AdministerError> {
         let trust = self.trust(deadline).await.map_err(|error| AdministerError::Unknown(error.to_string()))?;
         if !trust.authorities.is_empty() {
             return Ok(());
@@ -165,7 +165,7 @@ impl Admin<'_> {
     }
 
     /// Returns the trusted CAs and join tokens, using a linearizable read.
-    pub async fn trust(self, deadline: Instant) -> Result<Trust, ViewError> {
+    pub async fn trust(self, deadline: Instant) -> Result<TrustBundle, ViewError> {
         if self.node.is_outside() {
             self.node.shards().refresh(deadline).await.map_err(|_| ReadError::NoLeader)?;
         } else {
@@ -175,7 +175,7 @@ impl Admin<'_> {
     }
 
     /// Like [`Admin::trust`], but reads the local state.
-    pub fn trust_here(self) -> Result<Trust, ViewError> {
+    pub fn trust_here(self) -> Result<TrustBundle, ViewError> {
         if self.node.is_outside() {
             return Ok(self.node.process.directory().trust.clone());
         }

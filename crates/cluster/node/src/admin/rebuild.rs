@@ -19,7 +19,9 @@ use portcullis_consensus::{Peer, offline};
 use portcullis_lease::Faults;
 use portcullis_machine::command::{RaiseVersion, RestoreCluster, Succession};
 use portcullis_machine::{Applied, Command, Envelope, Stamp, VERSION_MIN, version_to_stamp};
-use portcullis_model::{Actor, Authority, ClusterId, GroupId, NodeId, Reason, Revision, TenantId, Timestamp, Verified};
+use portcullis_model::{
+    Actor, CertificateAuthority, ClusterId, GroupId, NodeId, Reason, Revision, TenantId, Timestamp, Verified,
+};
 use portcullis_storage::ROOT_GROUP;
 use portcullis_storage::log::{self, Log, LogId};
 use portcullis_storage::state::{self, Store};
@@ -66,7 +68,7 @@ pub struct Contents {
     pub changed_at: Timestamp,
     pub members: BTreeMap<NodeId, Peer>,
     /// The certificate authorities. Empty without TLS.
-    pub authorities: Vec<Authority>,
+    pub authorities: Vec<CertificateAuthority>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -192,7 +194,7 @@ impl Rebuild {
     pub fn take_new_identity(
         &mut self,
         cluster: ClusterId,
-        authorities: Vec<Authority>,
+        authorities: Vec<CertificateAuthority>,
         lost: &BTreeSet<String>,
         reason: Option<Reason>,
     ) -> Result<u64, RebuildError> {

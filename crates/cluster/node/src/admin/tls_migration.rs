@@ -2,7 +2,7 @@
 
 use portcullis_machine::Operation;
 use portcullis_machine::command::{InstallAuthority, RotateSigningKey};
-use portcullis_model::{Authority, Reason};
+use portcullis_model::{CertificateAuthority, Reason};
 use tokio::time::Instant;
 
 use crate::facets::Admin;
@@ -14,7 +14,7 @@ impl Admin<'_> {
     pub async fn complete_tls_migration(
         self,
         rotation: Option<RotateSigningKey>,
-        authority: Authority,
+        authority: CertificateAuthority,
         deadline: Instant,
     ) -> Result<(), WriteError> {
         // The CA comes last, because nodes use it to detect completion.

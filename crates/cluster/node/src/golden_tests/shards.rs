@@ -6,7 +6,7 @@ use portcullis_machine::shard::moves::{Batch, Cursor, ListedMove, Move, MovePhas
 use portcullis_machine::shard::recovery::{Claim, CopyRank, ReclaimShard, Report, RootRecovery, TenantCopy};
 use portcullis_machine::shard::{CopiedHistory, HistoryHash, Membership, Phase, Shard};
 use portcullis_machine::{Action, Outcome, command};
-use portcullis_model::{ClusterId, GroupId, NodeId, Revision, Timestamp, Trust};
+use portcullis_model::{ClusterId, GroupId, NodeId, Revision, Timestamp, TrustBundle};
 use portcullis_storage::golden::GoldenFile;
 use portcullis_storage::state::Supply;
 
@@ -49,7 +49,7 @@ fn directory() -> Box<Directory> {
     };
     let (nodes, shards, tenants) = (vec![(node, peer())], vec![(id, shard)], vec![("t", id)]);
     let (cluster, root, retired) = (Some(ClusterId([9; 16])), vec![NodeId(1)], vec![NodeId(3)]);
-    let fields = (Revision(300), cluster, nodes, root, shards, tenants, retired, Trust::default(), 10_u32);
+    let fields = (Revision(300), cluster, nodes, root, shards, tenants, retired, TrustBundle::default(), 10_u32);
     let fields =
         (fields, vec![("t", ListedMove { tenant_move: tenant_move(), phase: MovePhase::Copying })], Revision(200));
     let fields = (fields, Revision(150), Some(RootRecovery::default()), vec![ClusterId([8; 16])]);

@@ -10,8 +10,8 @@ use portcullis_machine::elevation::{
 use portcullis_machine::membership::{Bound, Graph};
 use portcullis_machine::{Command, Effect, IdempotencyRecord, IdempotencyRecordKey, Outcome};
 use portcullis_model::{
-    AccessRequest, Actor, Clock, Entitlement, EntitlementId, External, Grant, GrantId, Object, Reason, RequestFilter,
-    RequestId, Revision, RoleId, Separation, Subject, TenantId, Terms, limit,
+    AccessRequest, Actor, Clock, Entitlement, EntitlementId, External, Grant, GrantConstraints, GrantId, Object,
+    Reason, RequestFilter, RequestId, Revision, RoleId, Separation, Subject, TenantId, limit,
 };
 use portcullis_storage::state::{HistoryError, LatestReader, Page, RequestsByAge, StoreError};
 
@@ -303,12 +303,17 @@ impl Reads<'_> {
         source: &Source,
         tenant: &TenantId,
         grant: &GrantId,
-    ) -> Result<Listed<Option<Terms>>, ViewError> {
+    ) -> Result<Listed<Option<GrantConstraints>>, ViewError> {
         source.read(|past| past.terms(tenant, grant), |present| present.terms(tenant, grant))
     }
 
     /// Returns the terms that a grant had after the change at `revision`. Once that history is compacted, returns the current terms.
-    pub fn terms_of(self, tenant: &TenantId, grant: &Grant, revision: Revision) -> Result<Option<Terms>, ViewError> {
+    pub fn terms_of(
+        self,
+        tenant: &TenantId,
+        grant: &Grant,
+        revision: Revision,
+    ) -> Result<Option<GrantConstraints>, ViewError> {
         let terms = match self.node.reader.past(revision).terms(tenant, &grant.id) {
             Err(HistoryError::Compacted { .. }) => self
                 .node

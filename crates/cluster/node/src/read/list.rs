@@ -5,8 +5,8 @@ use futures::future::BoxFuture;
 use portcullis_lease::Configuration;
 use portcullis_machine::{Observed, StoredSchema};
 use portcullis_model::{
-    Grant, GrantFilter, GrantId, Lock, LockId, Object, Relationship, Revision, Risk, Role, RoleId, Tenant, TenantId,
-    Timestamp, Token, Tuple, TupleFilter,
+    ConsistencyToken, Grant, GrantFilter, GrantId, Lock, LockId, Object, Relationship, Revision, Risk, Role, RoleId,
+    Tenant, TenantId, Timestamp, Tuple, TupleFilter,
 };
 use portcullis_storage::state::{
     GrantSelection, HistoricalReader, HistoryError, LatestReader, Page, StoreError, place,
@@ -111,7 +111,7 @@ impl<'n> Reads<'n> {
         Ok(self.node.reader.present().map_err(|error| ViewError::failed(&error))?.into())
     }
 
-    async fn source_of_past(self, token: Token, deadline: Instant) -> Result<Source, ViewError> {
+    async fn source_of_past(self, token: ConsistencyToken, deadline: Instant) -> Result<Source, ViewError> {
         Ok(Source {
             revision: token.revision,
             time: None,

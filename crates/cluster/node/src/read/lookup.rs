@@ -20,8 +20,8 @@ use std::sync::Arc;
 use futures::future::OptionFuture;
 use portcullis_eval::{Budget, Verdict};
 use portcullis_model::{
-    Clock, Context, Contextual, Object, ObjectKey, PermissionName, RelationName, Revision, Subject, TenantId, Token,
-    TypeName, limit,
+    Clock, ConsistencyToken, Context, Contextual, Object, ObjectKey, PermissionName, RelationName, Revision, Subject,
+    TenantId, TypeName, limit,
 };
 use portcullis_storage::state::{Stored, View};
 use tokio::task::JoinHandle;
@@ -131,7 +131,7 @@ type Checked = Result<(Vec<Found>, usize), DecideError>;
 pub struct Lookup {
     prepared: Arc<Prepared>,
     served: Served,
-    token: Token,
+    token: ConsistencyToken,
     /// For a later page, the version and time at which its results must hold too.
     present: Option<(Arc<View>, Clock)>,
     /// The number of results that did not.
@@ -257,7 +257,7 @@ impl Checks<'_> {
     fn begin_lookup(self, prepared: Arc<Prepared>, served: Served, deadline: Instant) -> Lookup {
         Lookup {
             prepared,
-            token: Token { group: self.node.group_id(), revision: served.view.revision },
+            token: ConsistencyToken { group: self.node.group_id(), revision: served.view.revision },
             served,
             present: None,
             dropped: 0,

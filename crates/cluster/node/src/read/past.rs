@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use portcullis_eval::Budget;
-use portcullis_model::{Clock, Revision, TenantId, Timestamp, Token};
+use portcullis_model::{Clock, ConsistencyToken, Revision, TenantId, Timestamp};
 use portcullis_storage::state::{ErasureCount, HistoricalIndex, HistoricalReader, HistoryError, Stored, View};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
@@ -53,7 +53,7 @@ impl Checks<'_> {
         evaluate: impl FnOnce(Stored<'_>, Clock, &Budget<'_>) -> Result<T, CheckError> + Send + 'static,
     ) -> Result<T, DecideError> {
         let revision = self.node.reads().wait_applied(tenant, source.revision(), deadline).await?;
-        let token = Token { group: self.node.group_id(), revision };
+        let token = ConsistencyToken { group: self.node.group_id(), revision };
         let served = self.node.at_revision(token, source.time, tenant, deadline).await?;
         let now = served.then.unwrap_or_else(|| self.node.wall());
         let of = tenant.clone();
@@ -70,7 +70,7 @@ impl Node {
     /// then does not apply.
     pub(crate) async fn exactly(
         &self,
-        token: Token,
+        token: ConsistencyToken,
         tenant: &TenantId,
         deadline: Instant,
     ) -> Result<Served, DecideError> {
@@ -92,7 +92,7 @@ impl Node {
     /// Returns the version at a token. `time` defaults to that of its last change.
     async fn at_revision(
         &self,
-        token: Token,
+        token: ConsistencyToken,
         time: Option<Timestamp>,
         tenant: &TenantId,
         deadline: Instant,
@@ -119,7 +119,7 @@ impl Node {
     pub(crate) async fn past_of(
         &self,
         tenant: &TenantId,
-        token: Token,
+        token: ConsistencyToken,
         is_time: bool,
         deadline: Instant,
     ) -> Result<HistoricalReader, ViewError> {
@@ -129,7 +129,7 @@ impl Node {
     }
 
     /// The state as it was at a token, once it is visible here.
-    pub(crate) async fn past(&self, token: Token, deadline: Instant) -> Result<HistoricalReader, ViewError> {
+    pub(crate) async fn past(&self, token: ConsistencyToken, deadline: Instant) -> Result<HistoricalReader, ViewError> {
         let revision = self.check_group(token)?;
         self.group.unless_cut_off(self.group.wait_published(revision.0, deadline)).await?;
         self.history().check_not_skipped(revision)?;

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use portcullis_machine::shard::StampTime;
-use portcullis_model::{Revision, Timestamp, Token};
+use portcullis_model::{ConsistencyToken, Revision, Timestamp};
 use portcullis_storage::state::{ReadLimits, TimePosition};
 use tokio::time::Instant;
 
@@ -18,7 +18,7 @@ use crate::read::past::blocking;
 use crate::read::view::ViewError;
 
 impl Node {
-    pub(crate) async fn token_at(&self, time: Timestamp, deadline: Instant) -> Result<Token, ViewError> {
+    pub(crate) async fn token_at(&self, time: Timestamp, deadline: Instant) -> Result<ConsistencyToken, ViewError> {
         let now = self.wall();
         if time > now.latest() {
             return Err(ViewError::TimeNotOver { requested: time, now: now.reading });
@@ -48,7 +48,7 @@ impl Node {
         if let Some(next) = next.await? {
             self.history().check_not_skipped(Revision(next.0.saturating_sub(2)))?;
         }
-        Ok(Token { group: self.group_id(), revision: position.last })
+        Ok(ConsistencyToken { group: self.group_id(), revision: position.last })
     }
 
     async fn position_at(&self, time: Timestamp) -> Result<TimePosition, ViewError> {

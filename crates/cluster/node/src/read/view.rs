@@ -8,7 +8,7 @@ use portcullis_consensus::clock::Reading;
 use portcullis_consensus::{Reached, ReadError, ReadWatermark, View as Shown};
 use portcullis_eval::{Program, Snapshot};
 use portcullis_lease::read::Began;
-use portcullis_model::{Clock, GroupId, Revision, TenantId, Timestamp, Token};
+use portcullis_model::{Clock, ConsistencyToken, GroupId, Revision, TenantId, Timestamp};
 use portcullis_schema::Schema;
 use portcullis_storage::state::{HistoryError, View};
 use tokio::time::Instant;
@@ -24,9 +24,9 @@ pub enum Freshness {
     /// Linearizable, but a decision that is changing is denied immediately instead of waiting.
     FailClosed,
     /// At least as fresh as a token.
-    AtLeast(Token),
+    AtLeast(ConsistencyToken),
     /// Exactly at a token, if that revision is retained.
-    Exactly(Token),
+    Exactly(ConsistencyToken),
     /// Exactly at a timestamp, if that time is retained.
     ExactlyAt(Timestamp),
     /// The node's current state, with its age.
@@ -312,7 +312,12 @@ impl Node {
     }
 
     /// Fails unless a token is from a tenant's history, and this node has reached it.
-    pub async fn validate_token(&self, token: Token, tenant: &TenantId, deadline: Instant) -> Result<(), ViewError> {
+    pub async fn validate_token(
+        &self,
+        token: ConsistencyToken,
+        tenant: &TenantId,
+        deadline: Instant,
+    ) -> Result<(), ViewError> {
         if token.group == self.group_id || !self.process.directory().has_listed(token.group) {
             let revision = self.check_group(token)?;
             if revision > self.visible() {
@@ -323,7 +328,7 @@ impl Node {
         self.shards().require_not_lost(tenant, token)
     }
 
-    pub(crate) async fn at_least(&self, token: Token, deadline: Instant) -> Result<Served, ViewError> {
+    pub(crate) async fn at_least(&self, token: ConsistencyToken, deadline: Instant) -> Result<Served, ViewError> {
         // Revisions of two shards cannot be compared, and a linearizable read is at least as fresh as any token.
         if token.group != self.group_id && self.process.directory().has_listed(token.group) {
             return Box::pin(self.prove_fresh(deadline)).await;
@@ -372,7 +377,7 @@ impl Node {
     /// Returns the index of a token whose entry is delayed, if a read of the tenant may be at least as fresh as that token.
     pub(crate) async fn delayed_token(
         &self,
-        token: Token,
+        token: ConsistencyToken,
         tenant: &TenantId,
         deadline: Instant,
     ) -> Result<Option<u64>, ViewError> {
@@ -416,7 +421,7 @@ impl Node {
         });
     }
 
-    pub(crate) fn check_group(&self, token: Token) -> Result<Revision, ViewError> {
+    pub(crate) fn check_group(&self, token: ConsistencyToken) -> Result<Revision, ViewError> {
         let own = self.group_id();
         if token.group == own { Ok(token.revision) } else { Err(ViewError::OtherGroup { given: token.group, own }) }
     }

@@ -9,7 +9,7 @@ use portcullis_consensus::Peer;
 use portcullis_machine::shard::moves::{ListedMove, MovePhase};
 use portcullis_machine::shard::recovery::RootRecovery;
 use portcullis_machine::shard::{ROOT_NAME, Registration, Shard};
-use portcullis_model::{ClusterId, GroupId, NodeId, Revision, TenantId, Trust};
+use portcullis_model::{ClusterId, GroupId, NodeId, Revision, TenantId, TrustBundle};
 use portcullis_storage::state::Listing;
 use portcullis_storage::{ROOT_GROUP, codec};
 use serde::{Deserialize, Serialize};
@@ -34,7 +34,7 @@ pub struct Directory {
     pub tenants: BTreeMap<TenantId, GroupId>,
     /// Kept for ever, because no id may be used again.
     pub(crate) retired: BTreeSet<NodeId>,
-    pub(crate) trust: Trust,
+    pub(crate) trust: TrustBundle,
     pub(crate) version: u32,
     /// The moves that have not finished.
     pub moves: BTreeMap<TenantId, ListedMove>,
@@ -78,7 +78,7 @@ impl Directory {
             tenants: placements.into_iter().map(|placement| (placement.tenant, placement.shard)).collect(),
             retired: retired.into_iter().collect(),
             // Only the root admits nodes.
-            trust: Trust { join_tokens: BTreeMap::new(), ..trust },
+            trust: TrustBundle { join_tokens: BTreeMap::new(), ..trust },
             version,
             root_incarnation: incarnation,
             recovery,

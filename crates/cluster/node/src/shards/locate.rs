@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use portcullis_machine::shard::moves::{Stage, Transit};
 use portcullis_model::{
-    GroupId, Object, Revision, Right, SubjectFilter, TenantId, Timestamp, Token, TupleFilter, Which,
+    ConsistencyToken, GroupId, Object, Revision, Right, SubjectFilter, SubjectIdSelector, TenantId, Timestamp,
+    TupleFilter,
 };
 use portcullis_storage::ROOT_GROUP;
 use portcullis_storage::resident::Resident;
@@ -142,7 +143,7 @@ impl Shards<'_> {
     /// Returns whether the rights over a tenant extend to others, which any shard may own.
     pub fn has_children(self, source: &Source, tenant: &TenantId) -> Result<bool, ViewError> {
         let Object { object_type, key } = Right::scope(tenant);
-        let subject = SubjectFilter { object_type, which: Some(Which::One(key)), relation: None };
+        let subject = SubjectFilter { object_type, which: Some(SubjectIdSelector::One(key)), relation: None };
         let filter = TupleFilter { subject: Some(subject), ..TupleFilter::default() };
         Ok(!self.node.reads().relationships(source, &TenantId::system(), &filter, None, 1)?.found.items.is_empty())
     }
@@ -167,7 +168,11 @@ impl Shards<'_> {
         if self.node.reader.view().resident.arrival(tenant).is_none_or(|arrival| time >= arrival.at) {
             return Ok(());
         }
-        self.require_since_arrival(tenant, Token { group: self.node.group_id, revision: Revision::default() }, true)
+        self.require_since_arrival(
+            tenant,
+            ConsistencyToken { group: self.node.group_id, revision: Revision::default() },
+            true,
+        )
     }
 
     /// Makes a node that has just received its state route calls, if that state has shards. Otherwise it could answer for a tenant
@@ -207,7 +212,12 @@ impl Shards<'_> {
     }
 
     /// Fails if a token is from before a tenant came to this shard, where its history begins.
-    pub fn require_since_arrival(self, tenant: &TenantId, token: Token, is_time: bool) -> Result<(), ViewError> {
+    pub fn require_since_arrival(
+        self,
+        tenant: &TenantId,
+        token: ConsistencyToken,
+        is_time: bool,
+    ) -> Result<(), ViewError> {
         match self.node.reader.view().resident.arrival(tenant) {
             Some(arrival) if token.group != self.node.group_id || token.revision < arrival.revision => {
                 let from = self.node.process.directory().name_of(arrival.from).to_owned();

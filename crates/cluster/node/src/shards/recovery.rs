@@ -17,7 +17,7 @@ use portcullis_machine::shard::recovery::{
     Evidence, Owners, Plan, ReclaimShard, Reconcile, Report, RootRecovery, Round,
 };
 use portcullis_machine::shard::{Phase, Refusal, Shard};
-use portcullis_model::{GroupId, Revision, TenantId, Token};
+use portcullis_model::{ConsistencyToken, GroupId, Revision, TenantId};
 use portcullis_storage::ROOT_GROUP;
 use tokio::time::Instant;
 
@@ -55,7 +55,7 @@ pub(crate) async fn run_recovery(node: Weak<Node>) {
 
 impl Shards<'_> {
     /// Fails if a recovery of any shard may have lost the write of a token.
-    pub fn require_not_lost(self, tenant: &TenantId, token: Token) -> Result<(), ViewError> {
+    pub fn require_not_lost(self, tenant: &TenantId, token: ConsistencyToken) -> Result<(), ViewError> {
         let gap = self.node.reader.view().resident.losing(tenant, token);
         gap.map_or(Ok(()), |gap| Err(ViewError::Lost { requested: token.revision, kept: gap.after }))
     }

@@ -13,7 +13,7 @@ use portcullis_machine::command::{
 };
 use portcullis_machine::elevation::{Elevation, ExpireRequests};
 use portcullis_machine::{Command, Envelope, Refusal, Stamp, shard};
-use portcullis_model::{Actor, Clock, Grant, Revision, Subject, TenantId, Terms, Timestamp, Verified};
+use portcullis_model::{Actor, Clock, Grant, GrantConstraints, Revision, Subject, TenantId, Timestamp, Verified};
 use tokio::time::Instant;
 
 use crate::node::Node;
@@ -47,7 +47,7 @@ pub(crate) async fn run_scheduler(node: std::sync::Weak<Node>) {
 
 impl Node {
     /// Estimates for how many milliseconds from now checks will allow a grant. Returns `None` if it has no end.
-    pub fn usable_ms(&self, grant: &Grant, terms: Option<&Terms>) -> Option<u64> {
+    pub fn usable_ms(&self, grant: &Grant, terms: Option<&GrantConstraints>) -> Option<u64> {
         Some(usable_ms(grant, expires_at(grant, terms)?, self.wall()))
     }
 }
@@ -59,7 +59,7 @@ fn usable_ms(grant: &Grant, expires: Timestamp, clock: Clock) -> u64 {
 }
 
 /// Returns the time from which the expiry of a grant is proposed.
-fn expires_at(grant: &Grant, terms: Option<&Terms>) -> Option<Timestamp> {
+fn expires_at(grant: &Grant, terms: Option<&GrantConstraints>) -> Option<Timestamp> {
     let end = grant.window.end?;
     let begins = grant.window.start.unwrap_or(grant.granted_at).max(grant.granted_at);
     let lifetime_ms = u64::try_from(end.0 - begins.0).unwrap_or(0);

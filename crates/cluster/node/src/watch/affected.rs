@@ -7,7 +7,9 @@ use std::collections::BTreeSet;
 
 use portcullis_eval::Snapshot;
 use portcullis_machine::{Effect, Item};
-use portcullis_model::{Object, RelationName, Relationship, Subject, SubjectFilter, TenantId, TupleFilter, Which};
+use portcullis_model::{
+    Object, RelationName, Relationship, Subject, SubjectFilter, SubjectIdSelector, TenantId, TupleFilter,
+};
 use portcullis_schema::{Definition, Expression, Member, Schema, is_container_link};
 use portcullis_storage::resident::TenantIndex;
 use tokio::time::Instant;
@@ -129,7 +131,7 @@ impl Watches<'_> {
             if found.len() + waiting.len() > RESOURCES_MAX || relations.any(|name| is_holder(&index, &object, name)) {
                 return None;
             }
-            let which = Some(Which::One(object.key.clone()));
+            let which = Some(SubjectIdSelector::One(object.key.clone()));
             let subject = Some(SubjectFilter { object_type: object.object_type.clone(), which, relation: None });
             if found.insert(object) {
                 let filter = TupleFilter { subject, ..TupleFilter::default() };

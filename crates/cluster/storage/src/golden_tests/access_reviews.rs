@@ -5,8 +5,8 @@ use portcullis_machine::elevation::access_review::{
     CompleteReview, CreateReview, DecideReview, Due, EndReview, Refusal, ReviewEnd,
 };
 use portcullis_model::{
-    AccessReview, AccessReviewId, AccessReviewState, Fate, GrantFilter, ReviewDecision, ReviewedGrant, Revision,
-    Timestamp,
+    AccessReview, AccessReviewId, AccessReviewState, GrantFilter, ReviewDecision, ReviewOutcome, ReviewedGrant,
+    Revision, Timestamp,
 };
 
 use super::{actor, reason, role, scope, subject, tenant};
@@ -25,7 +25,7 @@ pub(super) fn review(state: AccessReviewState) -> AccessReview {
         filter: filter(),
         reviewers: [subject()].into(),
         due: Timestamp(70_000),
-        unanswered: Fate::Revoke,
+        unanswered: ReviewOutcome::Revoke,
         reason: Some(reason()),
         created_by: actor(),
         created_at: Timestamp(500),
@@ -39,7 +39,8 @@ pub(super) fn review(state: AccessReviewState) -> AccessReview {
 }
 
 pub(super) fn reviewed_grant() -> ReviewedGrant {
-    let decision = ReviewDecision { fate: Fate::Revoke, by: actor(), at: Timestamp(600), reason: Some(reason()) };
+    let decision =
+        ReviewDecision { fate: ReviewOutcome::Revoke, by: actor(), at: Timestamp(600), reason: Some(reason()) };
     ReviewedGrant { review: id(), grant: "g".parse().unwrap(), decision: Some(decision) }
 }
 
@@ -59,7 +60,11 @@ pub(super) fn create() -> Elevation {
 }
 
 pub(super) fn decide() -> Elevation {
-    Elevation::DecideReview(DecideReview { review: id(), grants: ["g".parse().unwrap()].into(), fate: Fate::Keep })
+    Elevation::DecideReview(DecideReview {
+        review: id(),
+        grants: ["g".parse().unwrap()].into(),
+        fate: ReviewOutcome::Keep,
+    })
 }
 
 pub(super) fn end() -> Elevation {

@@ -3,9 +3,9 @@
 use portcullis_lease::{Configuration, Parameters, Roster};
 use portcullis_machine::{Effect, IdempotencyRecord, Outcome, StoredSchema, WebhookEffect};
 use portcullis_model::{
-    Alert, AlertRule, Authority, ClusterId, DeadLetter, EventKind, EventPlace, Fingerprint, GrantState, JoinToken,
-    NodeId, Quota, Revision, Risk, SigningKey, SigningKeys, Tenant, Timestamp, Trust, Webhook, WebhookProgress,
-    WitnessedHead,
+    Alert, AlertRule, CertificateAuthority, ClusterId, DeadLetter, EventKind, EventPlace, Fingerprint, GrantState,
+    JoinToken, NodeId, Quota, Revision, Risk, SigningKey, SigningKeys, Tenant, Timestamp, TrustBundle, Webhook,
+    WebhookProgress, WitnessedHead,
 };
 
 use super::{GoldenFile, grant, lock, relationship, role, scope, subject, tenant, tuple};
@@ -30,8 +30,8 @@ fn leases() -> Configuration {
     raised.changed(Parameters::local(), Roster::Everyone, 300)
 }
 
-pub(super) fn authority() -> Authority {
-    Authority {
+pub(super) fn authority() -> CertificateAuthority {
+    CertificateAuthority {
         fingerprint: Fingerprint([6; 32]),
         certificate: vec![1, 2],
         cross_certificate: vec![4],
@@ -69,7 +69,7 @@ fn effect_after(previous: Option<&Effect>) -> Option<Effect> {
             let schema = Box::new(StoredSchema { text: "definition user {}".to_owned(), written: Revision(300) });
             Effect::PutSchema { tenant, schema }
         }
-        Some(Effect::PutSchema { .. }) => Effect::Trust(Box::new(Trust {
+        Some(Effect::PutSchema { .. }) => Effect::Trust(Box::new(TrustBundle {
             authorities: vec![authority()],
             join_tokens: [("t".parse().unwrap(), join_token())].into(),
         })),

@@ -12,9 +12,9 @@ use portcullis_machine::elevation::{
     WriteRole,
 };
 use portcullis_model::{
-    AccessRequest, AccessReviewState, Close, Context, Entitlement, EntitlementId, External, GrantFilter, GrantId,
-    Justification, Label, Narrowed, Policy, Renewal, RequestState, Review, Revision, Role, Separation, SeparationKind,
-    Span, Terms, Timestamp, Verdict,
+    AccessRequest, AccessReviewState, Close, Context, DurationLimits, Entitlement, EntitlementId, External,
+    GrantConstraints, GrantFilter, GrantId, Justification, Label, NarrowingPolicy, Policy, Renewal, RequestState,
+    Review, Revision, Role, Separation, SeparationKind, Timestamp, Verdict,
 };
 
 use super::{GoldenFile, access_reviews, actor, lock, reason, role, scope, subject, tenant};
@@ -51,7 +51,7 @@ fn policy() -> Policy {
         role: role().id,
         scope: scope(),
         who: [subject(), "group:g#member".parse().unwrap()].into(),
-        duration: Span { least_ms: 1, usual_ms: 300, most_ms: 70_000 },
+        duration: DurationLimits { least_ms: 1, usual_ms: 300, most_ms: 70_000 },
         total_ms: 80_000,
         steps: vec!["2 of group:g#member deny 3 or 1 of user:b".parse().unwrap()],
         emergency: true,
@@ -65,7 +65,7 @@ fn policy() -> Policy {
         uses_max: Some(7),
         keep_alive_ms: Some(8_000),
         schedule: Some("0 9 * * MON-FRI/8h".parse().unwrap()),
-        narrowed: Narrowed::Clamp,
+        narrowed: NarrowingPolicy::Clamp,
     }
 }
 
@@ -118,8 +118,8 @@ fn state_after(previous: Option<&RequestState>) -> Option<RequestState> {
     })
 }
 
-pub(crate) fn terms() -> Terms {
-    Terms {
+pub(crate) fn terms() -> GrantConstraints {
+    GrantConstraints {
         grant: grant(),
         entitlement: Some(id()),
         session: Some(label()),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use portcullis_machine::shard::moves::{Arrival, Transit};
 use portcullis_machine::shard::recovery::{Gap, Recoveries};
-use portcullis_model::{TenantId, Token};
+use portcullis_model::{ConsistencyToken, TenantId};
 
 use super::Resident;
 
@@ -28,7 +28,7 @@ impl Resident {
     }
 
     /// Returns the revisions around a token's, if a recovery of any shard may have lost its write to a tenant.
-    pub fn losing(&self, tenant: &TenantId, token: Token) -> Option<Gap> {
+    pub fn losing(&self, tenant: &TenantId, token: ConsistencyToken) -> Option<Gap> {
         self.recoveries.losing(tenant, token, self.arrival(tenant))
     }
 

@@ -7,9 +7,10 @@ use portcullis_machine::elevation::{Group, Mirror, RequestGroups, RequestTerms, 
 use portcullis_machine::{IdempotencyRecord, IdempotencyRecordKey, LockSet, Read, RoleUser, State};
 use portcullis_model::{
     AccessRequest, AccessReview, AccessReviewId, ClusterId, Deactivation, DeadLetter, Entitlement, EntitlementId,
-    External, Grant, GrantFilter, GrantId, Label, Lock, LockId, NodeId, Object, Qualifier, Quotas, Relationship,
-    RequestId, ReviewedGrant, Revision, Risk, Role, RoleId, Route, Separation, SigningKeys, Subject, Tenant, TenantId,
-    Terms, Timestamp, Trust, Tuple, TupleFilter, TypeName, Webhook, WebhookId, WebhookProgress, WitnessedHead,
+    External, Grant, GrantConstraints, GrantFilter, GrantId, Label, Lock, LockId, NodeId, Object, Qualifier, Quotas,
+    Relationship, RequestId, ReviewedGrant, Revision, Risk, Role, RoleId, Route, Separation, SigningKeys, Subject,
+    Tenant, TenantId, Timestamp, TrustBundle, Tuple, TupleFilter, TypeName, Webhook, WebhookId, WebhookProgress,
+    WitnessedHead,
 };
 use portcullis_schema::Schema;
 
@@ -59,7 +60,7 @@ impl State for Reads {
         Ok(self.get(&cluster::LEASES, Global, ())?.unwrap_or_default())
     }
 
-    fn trust(&self) -> Read<Trust> {
+    fn trust(&self) -> Read<TrustBundle> {
         Ok(self.get(&cluster::TRUST, Global, ())?.unwrap_or_default())
     }
 
@@ -285,7 +286,7 @@ impl State for Reads {
         Ok(self.get(&ACCESS_REQUEST, tenant, request)?)
     }
 
-    fn terms(&self, tenant: &TenantId, grant: &GrantId) -> Read<Option<Terms>> {
+    fn terms(&self, tenant: &TenantId, grant: &GrantId) -> Read<Option<GrantConstraints>> {
         Ok(self.get(&TERMS, tenant, grant)?)
     }
 

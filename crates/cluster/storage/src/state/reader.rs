@@ -14,7 +14,7 @@ use portcullis_machine::{
 };
 use portcullis_model::{
     AccessRequest, Actor, Clock, ClusterId, Entitlement, Grant, GrantState, NodeId, Object, Reason, Region, Revision,
-    Subject, TenantId, Timestamp, Trust,
+    Subject, TenantId, Timestamp, TrustBundle,
 };
 use portcullis_schema::Schema;
 
@@ -265,7 +265,7 @@ impl Reader {
     }
 
     /// Returns the certificate authorities and join tokens for nodes.
-    pub fn trust(&self) -> Read<Trust> {
+    pub fn trust(&self) -> Read<TrustBundle> {
         self.reads().trust()
     }
 

@@ -41,8 +41,8 @@ mod target;
 mod weakening;
 
 use portcullis_model::{
-    AccessRequest, AccessReview, Entitlement, EntitlementId, External, Grant, GrantId, Label, Object, ReviewedGrant,
-    RoleId, Separation, SeparationId, Subject, TenantId, Terms, Verdict,
+    AccessRequest, AccessReview, Entitlement, EntitlementId, External, Grant, GrantConstraints, GrantId, Label, Object,
+    ReviewedGrant, RoleId, Separation, SeparationId, Subject, TenantId, Verdict,
 };
 use serde::{Deserialize, Serialize};
 
@@ -156,7 +156,7 @@ commands! {
         CreateReview(Box<CreateReview>) -> Box<AccessReview> = tenant(AddsOnly, Narrows, Grants, Writes);
         #[strum(serialize = "DecideAccessReview")]
         DecideReview(DecideReview) -> Box<AccessReview> = {
-            let intent = if it.fate == portcullis_model::Fate::Revoke { Ends } else { Writes };
+            let intent = if it.fate == portcullis_model::ReviewOutcome::Revoke { Ends } else { Writes };
             tenant(AddsNot, Free, Stamps, intent).involving(Caller)
         };
         #[strum(serialize = "EndAccessReview")]
@@ -190,7 +190,7 @@ pub enum Put {
     NoEntitlement(EntitlementId),
     Request(Box<AccessRequest>),
     /// Sets a grant's constraints.
-    Terms(Box<Terms>),
+    Terms(Box<GrantConstraints>),
     Separation(Box<Separation>),
     NoSeparation(SeparationId),
     ElevatedOnly(RoleId),
@@ -241,7 +241,7 @@ pub enum Group {
 
 impl Group {
     /// Returns the index keys for a grant with these constraints.
-    pub fn of(terms: &Terms) -> impl Iterator<Item = Self> + use<'_> {
+    pub fn of(terms: &GrantConstraints) -> impl Iterator<Item = Self> + use<'_> {
         let entitlement = terms.entitlement.iter().cloned().map(Self::Entitlement);
         let session = terms.session.iter().cloned().map(Self::Session);
         entitlement.chain(session).chain(terms.tags.iter().cloned().map(Self::Tag))

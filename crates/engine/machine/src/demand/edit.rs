@@ -2,7 +2,7 @@
 //!
 //! A change that changes nothing counts too, because a repeated removal must succeed like the first.
 
-use portcullis_model::{Entitlement, Justification, Narrowed, Policy, Revision, TenantId};
+use portcullis_model::{Entitlement, Justification, NarrowingPolicy, Policy, Revision, TenantId};
 
 use super::Demand;
 use super::configuration::{covers, widens_role};
@@ -101,5 +101,5 @@ pub(super) fn is_no_stricter(old: &Policy, new: &Policy) -> bool {
         && uses_max.unwrap_or(u32::MAX) >= old.uses_max.unwrap_or(u32::MAX)
         && keep_alive_ms.unwrap_or(u64::MAX) >= old.keep_alive_ms.unwrap_or(u64::MAX)
         && (schedule.is_none() || *schedule == old.schedule)
-        && (*narrowed == Narrowed::Keep || *narrowed == old.narrowed)
+        && (*narrowed == NarrowingPolicy::Keep || *narrowed == old.narrowed)
 }

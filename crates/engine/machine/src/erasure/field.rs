@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{
     Context, IdempotencyKey, LockTarget, Object, ObjectKey, Prefix, Reason, RelationshipFilter, Subject, SubjectFilter,
-    TupleFilter, TypeName, Which,
+    SubjectIdSelector, TupleFilter, TypeName,
 };
 
 use crate::idp::Profile;
@@ -128,7 +128,7 @@ impl Personal for TupleFilter {
             visitor(Field::Name(resource_type.as_ref(), &mut key));
             *resource_prefix = Some(Prefix::new(key.as_str()).expect("INVARIANT: every id is a prefix"));
         }
-        if let Some(SubjectFilter { object_type, which: Some(Which::One(key)), relation: _ }) = subject {
+        if let Some(SubjectFilter { object_type, which: Some(SubjectIdSelector::One(key)), relation: _ }) = subject {
             visitor(Field::Name(Some(object_type), key));
         }
     }

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use portcullis_model::{
-    GrantFilter, Object, RelationName, Relationship, Subject, SubjectFilter, TenantId, TupleFilter, Which, limit,
+    GrantFilter, Object, RelationName, Relationship, Subject, SubjectFilter, SubjectIdSelector, TenantId, TupleFilter,
+    limit,
 };
 use portcullis_schema::{Definition, Expression, Mode, Schema};
 
@@ -172,7 +173,7 @@ impl Arrows {
 pub(super) fn naming(object: &Object) -> SubjectFilter {
     SubjectFilter {
         object_type: object.object_type.clone(),
-        which: Some(Which::One(object.key.clone())),
+        which: Some(SubjectIdSelector::One(object.key.clone())),
         relation: None,
     }
 }

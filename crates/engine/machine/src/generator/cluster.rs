@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use portcullis_lease::Roster;
-use portcullis_model::{Authority, ClusterId, Fingerprint, JoinTokenId, NodeId, Quota, Revision};
+use portcullis_model::{CertificateAuthority, ClusterId, Fingerprint, JoinTokenId, NodeId, Quota, Revision};
 
 use super::{Commands, TENANTS};
 use crate::Command;
@@ -50,8 +50,12 @@ impl Commands {
         let id: JoinTokenId = self.name(&["t1", "t2"]);
         match self.rng.below(9) {
             0..3 => {
-                let authority =
-                    Authority { fingerprint, certificate: vec![1], cross_certificate: vec![3], sealed_key: vec![2] };
+                let authority = CertificateAuthority {
+                    fingerprint,
+                    certificate: vec![1],
+                    cross_certificate: vec![3],
+                    sealed_key: vec![2],
+                };
                 Command::InstallAuthority(InstallAuthority { authority })
             }
             3 => Command::DropAuthority(DropAuthority { fingerprint }),

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use portcullis_lease::Configuration;
 use portcullis_model::{
     AccessRequest, AccessReview, AccessReviewId, ClusterId, Deactivation, DeadLetter, Entitlement, EntitlementId,
-    External, Grant, GrantFilter, GrantId, Label, Lock, LockId, NodeId, Object, Qualifier, Quotas, Relationship,
-    RequestId, ReviewedGrant, Revision, Risk, Role, RoleId, Route, Separation, SigningKeys, Subject, Tenant, TenantId,
-    Terms, Timestamp, Trust, Tuple, TupleFilter, TypeName, Webhook, WebhookId, WebhookProgress, WitnessedHead,
+    External, Grant, GrantConstraints, GrantFilter, GrantId, Label, Lock, LockId, NodeId, Object, Qualifier, Quotas,
+    Relationship, RequestId, ReviewedGrant, Revision, Risk, Role, RoleId, Route, Separation, SigningKeys, Subject,
+    Tenant, TenantId, Timestamp, TrustBundle, Tuple, TupleFilter, TypeName, Webhook, WebhookId, WebhookProgress,
+    WitnessedHead,
 };
 use portcullis_schema::Schema;
 
@@ -54,7 +55,7 @@ impl State for Memory {
         Ok(self.witnessed_heads.values().cloned().collect())
     }
 
-    fn trust(&self) -> Read<Trust> {
+    fn trust(&self) -> Read<TrustBundle> {
         Ok(self.trust.clone())
     }
 
@@ -298,7 +299,7 @@ impl State for Memory {
         Ok(self.contents(tenant).and_then(|contents| contents.requests.get(request).cloned()))
     }
 
-    fn terms(&self, tenant: &TenantId, grant: &GrantId) -> Read<Option<Terms>> {
+    fn terms(&self, tenant: &TenantId, grant: &GrantId) -> Read<Option<GrantConstraints>> {
         Ok(self.contents(tenant).and_then(|contents| contents.terms.get(grant).cloned()))
     }
 

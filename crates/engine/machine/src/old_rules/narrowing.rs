@@ -1,7 +1,7 @@
 //! Narrowing by entries up to cluster version 9, which test only the role, the holder, the scope and the total duration. It must
 //! not change.
 
-use portcullis_model::{Grant, Narrowed, Policy, Subject};
+use portcullis_model::{Grant, NarrowingPolicy, Policy, Subject};
 
 use crate::command::{Context, Stop, revoke};
 use crate::elevation::Put;
@@ -19,7 +19,7 @@ pub(crate) fn narrow<S: State>(
     for mut grant in grants {
         let latest = Period::of(&grant, None, context.clock).begins.plus_ms(policy.total_ms);
         let is_too_long = grant.window.end.is_none_or(|end| end > latest);
-        if !is_covered(context, policy, &grant)? || is_too_long && policy.narrowed == Narrowed::Revoke {
+        if !is_covered(context, policy, &grant)? || is_too_long && policy.narrowed == NarrowingPolicy::Revoke {
             over.push(grant);
         } else if is_too_long {
             let tenant = context.tenant.clone();

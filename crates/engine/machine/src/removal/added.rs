@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_model::{ObjectKey, Qualifier, Relationship, TenantId, Tuple, TupleFilter, Which};
+use portcullis_model::{ObjectKey, Qualifier, Relationship, SubjectIdSelector, TenantId, Tuple, TupleFilter};
 use portcullis_schema::Schema;
 
 use crate::membership::GraphSource;
@@ -35,7 +35,7 @@ impl<S: State> GraphSource for WithAdded<'_, S> {
 
     fn tuples_of(&self, tenant: &TenantId, filter: &TupleFilter, max: usize) -> Read<Vec<Tuple>> {
         let end = match filter.subject.as_ref().and_then(|subject| subject.which.as_ref()) {
-            Some(Which::One(key)) => Some(key),
+            Some(SubjectIdSelector::One(key)) => Some(key),
             Some(_) | None => filter.resource_key.as_ref(),
         };
         let added = end.and_then(|key| self.1.0.get(key)).into_iter().flatten().filter(|one| filter.matches(one));

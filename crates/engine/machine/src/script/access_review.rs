@@ -4,7 +4,7 @@
 //! outcome for undecided grants. `certify` and `reject` take a review and grants, `complete-review` and `cancel-review`
 //! take a review, and `review-due` takes its tenant, id, version and filter. `access-review ID` shows a review.
 
-use portcullis_model::{AccessReview, Fate, ReviewedGrant, Revision, TenantId};
+use portcullis_model::{AccessReview, ReviewOutcome, ReviewedGrant, Revision, TenantId};
 
 use super::arguments::{grant_filter, milliseconds};
 use super::{LineError, listed, number};
@@ -25,13 +25,13 @@ pub(super) fn step(words: &[&str]) -> Result<Option<Elevation>, LineError> {
                 filter: grant_filter(filter)?,
                 reviewers: reviewers.split(',').map(str::parse).collect::<Result<_, _>>()?,
                 due,
-                unanswered: if *unanswered == "keep" { Fate::Keep } else { Fate::Revoke },
+                unanswered: if *unanswered == "keep" { ReviewOutcome::Keep } else { ReviewOutcome::Revoke },
             }))
         }
         [verb @ ("certify" | "reject"), review, grants @ ..] => Elevation::DecideReview(DecideReview {
             review: review.parse()?,
             grants: grants.iter().map(|grant| grant.parse()).collect::<Result<_, _>>()?,
-            fate: if *verb == "certify" { Fate::Keep } else { Fate::Revoke },
+            fate: if *verb == "certify" { ReviewOutcome::Keep } else { ReviewOutcome::Revoke },
         }),
         ["complete-review", id] => Elevation::EndReview(EndReview { review: id.parse()?, how: ReviewEnd::Complete }),
         ["cancel-review", id] => Elevation::EndReview(EndReview { review: id.parse()?, how: ReviewEnd::Cancel }),
@@ -54,8 +54,8 @@ pub(super) fn stands(review: &AccessReview) -> String {
 pub(super) fn reviewed(item: &ReviewedGrant) -> String {
     let decision = item.decision.as_ref().map_or("undecided".to_owned(), |decision| {
         let fate = match decision.fate {
-            Fate::Keep => "kept",
-            Fate::Revoke => "revoked",
+            ReviewOutcome::Keep => "kept",
+            ReviewOutcome::Revoke => "revoked",
         };
         format!("{fate} by {}", decision.by.person())
     });

@@ -2,7 +2,7 @@
 
 use portcullis_lease::{Configuration, Roster};
 use portcullis_model::{
-    Actor, Grant, GrantState, Lock, Quotas, Reason, Risk, Role, Tenant, Trust, Verified, Window, WitnessedHead,
+    Actor, Grant, GrantState, Lock, Quotas, Reason, Risk, Role, Tenant, TrustBundle, Verified, Window, WitnessedHead,
 };
 
 use super::{elevation, listed};
@@ -113,7 +113,7 @@ pub(super) fn effect(effect: &Effect) -> String {
 }
 
 /// Formats the trust state, with abbreviated fingerprints.
-pub(super) fn trust(trust: &Trust) -> String {
+pub(super) fn trust(trust: &TrustBundle) -> String {
     let authorities = trust.authorities.iter().map(|authority| authority.fingerprint.to_string()[..8].to_owned());
     let tokens = trust.join_tokens.iter().map(|(id, token)| {
         let used = token.used_by.map_or_default(|node| format!(" used by {node}"));

@@ -25,8 +25,8 @@
 use std::collections::BTreeSet;
 
 use portcullis_model::{
-    AccessRequest, Close, Entitlement, Justification, Label, Narrowed, PermissionPattern, Policy, Renewal,
-    RequestState, Revision, SeparationKind, Span, Terms, Verdict,
+    AccessRequest, Close, DurationLimits, Entitlement, GrantConstraints, Justification, Label, NarrowingPolicy,
+    PermissionPattern, Policy, Renewal, RequestState, Revision, SeparationKind, Verdict,
 };
 
 use super::arguments::{create_grant, grant_filter, milliseconds, role};
@@ -220,7 +220,7 @@ fn policy([role, scope, who]: [&str; 3], words: &[&str]) -> Result<Policy, LineE
         role: role.parse()?,
         scope: scope.parse()?,
         who: who.split(',').map(str::parse).collect::<Result<BTreeSet<_>, _>>()?,
-        duration: Span { least_ms: 1, usual_ms: HOUR_MS, most_ms: HOUR_MS },
+        duration: DurationLimits { least_ms: 1, usual_ms: HOUR_MS, most_ms: HOUR_MS },
         total_ms: HOUR_MS,
         steps: Vec::new(),
         emergency: false,
@@ -234,7 +234,7 @@ fn policy([role, scope, who]: [&str; 3], words: &[&str]) -> Result<Policy, LineE
         uses_max: None,
         keep_alive_ms: None,
         schedule: None,
-        narrowed: Narrowed::Keep,
+        narrowed: NarrowingPolicy::Keep,
     };
     let mut words = words.iter();
     while let Some(name) = words.next() {
@@ -263,9 +263,9 @@ fn policy([role, scope, who]: [&str; 3], words: &[&str]) -> Result<Policy, LineE
             "justify" => policy.justification = Justification::parse(value).ok_or(LineError::Unclear)?,
             "narrowed" => {
                 policy.narrowed = match value {
-                    "keep" => Narrowed::Keep,
-                    "clamp" => Narrowed::Clamp,
-                    "revoke" => Narrowed::Revoke,
+                    "keep" => NarrowingPolicy::Keep,
+                    "clamp" => NarrowingPolicy::Clamp,
+                    "revoke" => NarrowingPolicy::Revoke,
                     _ => return Err(LineError::Unclear),
                 }
             }
@@ -389,7 +389,7 @@ pub(super) fn asked(request: &AccessRequest) -> String {
     format!("{state}{reviews}")
 }
 
-pub(super) fn terms(terms: &Terms) -> String {
+pub(super) fn terms(terms: &GrantConstraints) -> String {
     let mut text: Vec<String> = Vec::new();
     text.extend(terms.entitlement.as_ref().map(|id| format!("by {id}")));
     text.extend(terms.session.as_ref().map(|session| format!("of session {session}")));

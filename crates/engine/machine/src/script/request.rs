@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use portcullis_lease::Roster;
 use portcullis_model::{
-    Authority, Context, Fingerprint, IdempotencyKey, NodeId, Quota, Revision, RiskScore, Route, RouteSpec,
+    CertificateAuthority, Context, Fingerprint, IdempotencyKey, NodeId, Quota, Revision, RiskScore, Route, RouteSpec,
 };
 
 use super::arguments::{create_grant, end, grant_filter, milliseconds, parsed, role};
@@ -209,8 +209,8 @@ fn about_locks(words: &[&str]) -> Result<Option<Command>, LineError> {
 }
 
 /// Returns a dummy certificate authority derived from a name.
-fn authority(name: &str) -> Authority {
-    Authority {
+fn authority(name: &str) -> CertificateAuthority {
+    CertificateAuthority {
         fingerprint: Fingerprint(digest(name)),
         certificate: name.into(),
         cross_certificate: Vec::new(),

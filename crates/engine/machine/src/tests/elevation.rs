@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{
-    AccessRequest, AccessReviewState, Actor, Close, ClusterId, EntitlementId, Fate, Grant, GrantFilter, GrantId,
-    Justification, Narrowed, NodeId, Policy, RequestState, Review, Revision, Span, Step, Subject, TenantId, Timestamp,
-    Verdict, Verified,
+    AccessRequest, AccessReviewState, Actor, Close, ClusterId, DurationLimits, EntitlementId, Grant, GrantFilter,
+    GrantId, Justification, NarrowingPolicy, NodeId, Policy, RequestState, Review, ReviewOutcome, Revision, Step,
+    Subject, TenantId, Timestamp, Verdict, Verified,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -50,8 +50,8 @@ enum Act {
     Expire(usize),
     Join(bool, usize),
     Leave(bool, usize),
-    ReviewAll { id: usize, unanswered: Fate, minutes: u64 },
-    Decide { id: usize, grant: usize, fate: Fate },
+    ReviewAll { id: usize, unanswered: ReviewOutcome, minutes: u64 },
+    Decide { id: usize, grant: usize, fate: ReviewOutcome },
     Complete(usize),
 }
 
@@ -98,8 +98,8 @@ fn act() -> impl Strategy<Value = Act> {
     ]
 }
 
-fn fate() -> impl Strategy<Value = Fate> {
-    prop_oneof![Just(Fate::Keep), Just(Fate::Revoke)]
+fn fate() -> impl Strategy<Value = ReviewOutcome> {
+    prop_oneof![Just(ReviewOutcome::Keep), Just(ReviewOutcome::Revoke)]
 }
 
 /// Picks a person, usually an initial member of the relevant group.
@@ -125,7 +125,7 @@ fn policy(steps: usize, max: u64, total: u64, holders: Option<u32>, emergency: b
         role: "operator".parse().unwrap(),
         scope: "cluster:prod".parse().unwrap(),
         who: ["group:oncall#member".parse().unwrap()].into(),
-        duration: Span { least_ms: 1, usual_ms: MINUTE_MS, most_ms: max * MINUTE_MS },
+        duration: DurationLimits { least_ms: 1, usual_ms: MINUTE_MS, most_ms: max * MINUTE_MS },
         total_ms: total * MINUTE_MS,
         steps: STEPS[steps].iter().map(|step| step.parse().unwrap()).collect(),
         emergency,
@@ -139,7 +139,7 @@ fn policy(steps: usize, max: u64, total: u64, holders: Option<u32>, emergency: b
         uses_max: Some(2),
         keep_alive_ms: None,
         schedule: None,
-        narrowed: Narrowed::Keep,
+        narrowed: NarrowingPolicy::Keep,
     }
 }
 
@@ -436,8 +436,10 @@ fn check(
             prop_assert!(now < review.due.0 && grant.state.is_live() && grant.subject != *who, "{item:?}");
             prop_assert!(review.reviewers.iter().any(|asked| account.is_in(who, asked)), "{item:?}");
             let old = before.reviewed_grant(&tenant, &item.review, &item.grant).unwrap().unwrap().decision;
-            prop_assert!(old.is_none_or(|old| (old.fate, decision.fate) == (Fate::Keep, Fate::Revoke)));
-            coverage.count(if decision.fate == Fate::Keep { "certified" } else { "revoked by review" });
+            prop_assert!(
+                old.is_none_or(|old| (old.fate, decision.fate) == (ReviewOutcome::Keep, ReviewOutcome::Revoke))
+            );
+            coverage.count(if decision.fate == ReviewOutcome::Keep { "certified" } else { "revoked by review" });
         }
         Effect::PutGrant { grant, .. } if !grant.state.is_live() => {
             prop_assert!(!account.over.contains_key(&grant.id), "it ended twice: {grant:?}");

@@ -1,8 +1,8 @@
 //! Imports of records in which one value was changed.
 
 use portcullis_model::{
-    AccessRequest, AccessReview, Fate, GrantState, Policy, RequestState, Revision, TenantId, Terms, Timestamp, Verdict,
-    Window,
+    AccessRequest, AccessReview, GrantConstraints, GrantState, Policy, RequestState, ReviewOutcome, Revision, TenantId,
+    Timestamp, Verdict, Window,
 };
 
 use super::admin;
@@ -36,13 +36,13 @@ struct Export {
     policy: Policy,
     grant: GrantRecord,
     open: RequestRecord,
-    fate: Fate,
+    fate: ReviewOutcome,
     review: AccessReview,
     terms: Option<RequestTerms>,
 }
 
 impl Export {
-    fn grant_terms(&mut self) -> &mut Terms {
+    fn grant_terms(&mut self) -> &mut GrantConstraints {
         self.grant.terms.as_mut().unwrap()
     }
 
@@ -73,7 +73,7 @@ impl Imported {
             policy: entitlement.policy,
             grant: GrantRecord { grant, terms, entitlement_deleted: false },
             open: request("open"),
-            fate: Fate::Keep,
+            fate: ReviewOutcome::Keep,
             review: state.access_review(from, q1).unwrap().unwrap(),
             terms: None,
         };
@@ -152,7 +152,7 @@ fn a_record_that_no_command_produces_is_refused() {
         (Defect::GrantState, |it| it.grant.grant.window = Window::default()),
         (Defect::GrantState, |it| it.grant.grant.window.start = Some(Timestamp::MAX)),
         (Defect::ReviewMismatch, |it| (it.review.kept, it.review.revoked) = (0, 1)),
-        (Defect::ReviewMismatch, |it| (it.fate, it.review.kept, it.review.revoked) = (Fate::Revoke, 0, 1)),
+        (Defect::ReviewMismatch, |it| (it.fate, it.review.kept, it.review.revoked) = (ReviewOutcome::Revoke, 0, 1)),
         (Defect::ReviewMismatch, |it| it.review.reviewers = ["user:*".parse().unwrap()].into()),
         (Defect::Value, |it| it.policy.keep_alive_ms = Some(0)),
     ];
@@ -196,7 +196,8 @@ fn a_revocation_works_with_the_counts_that_version_9_imported() {
             Imported::new(old_rules::TENANT_IMPORT, |it| (it.review.kept, it.review.revoked) = (0, 1)).unwrap();
         imported.version = version;
         let held = "held".parse().unwrap();
-        let decision = DecideReview { review: "q1".parse().unwrap(), grants: [held].into(), fate: Fate::Revoke };
+        let decision =
+            DecideReview { review: "q1".parse().unwrap(), grants: [held].into(), fate: ReviewOutcome::Revoke };
         let outcome = imported.apply(Command::Elevate(Elevation::DecideReview(decision)));
         assert!(matches!(outcome, Ok(Outcome::AccessReview(review)) if review.kept == kept && review.undecided() == 0));
         let grant = imported.state.grant(&tenant(), &"held".parse().unwrap()).unwrap().unwrap();

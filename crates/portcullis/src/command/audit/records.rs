@@ -11,7 +11,7 @@ use portcullis_audit::Leaf;
 use portcullis_audit::csv::{LEAF_HEADER, leaf_cells};
 use portcullis_cli::{Global, Output, connect, output, values};
 use portcullis_client::{Client, v1};
-use portcullis_model::{Subject, Timestamp, Token};
+use portcullis_model::{ConsistencyToken, Subject, Timestamp};
 use portcullis_node::ROOT_GROUP;
 use portcullis_service::audit_export::join_parts;
 use portcullis_wire::wire_timestamp;
@@ -157,7 +157,7 @@ async fn shards_to_read(
     selection: &Selection,
     since: Option<&str>,
 ) -> anyhow::Result<Vec<Shard>> {
-    let token = since.and_then(|since| since.parse::<Token>().ok());
+    let token = since.and_then(|since| since.parse::<ConsistencyToken>().ok());
     let since = since.unwrap_or_default();
     if request.tenant.is_empty() && selection.shard.is_none() {
         let mut shards = all_shards::list(client, &["audit"]).await?;
@@ -356,7 +356,7 @@ fn parse_start(since: &str) -> anyhow::Result<From> {
         values::warn_of_unix_time(index, "a leaf index");
         return Ok(From::Index(index));
     }
-    if let Ok(token) = since.parse::<Token>() {
+    if let Ok(token) = since.parse::<ConsistencyToken>() {
         return Ok(From::Revision(token.revision.0));
     }
     let time = values::time(since).map_err(|cause| {

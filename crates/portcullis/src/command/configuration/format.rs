@@ -12,7 +12,7 @@ use anyhow::Context;
 use portcullis_cli::values;
 use portcullis_client::v1;
 use portcullis_model::{
-    EntitlementId, Narrowed, Object, PermissionPattern, RoleId, RouteId, RouteSpec, Schedule, SeparationId,
+    EntitlementId, NarrowingPolicy, Object, PermissionPattern, RoleId, RouteId, RouteSpec, Schedule, SeparationId,
     SeparationKind, Step, Subject, limit,
 };
 use portcullis_wire as wire;
@@ -301,9 +301,9 @@ impl Entitlement {
         };
         let (_, mut policy) = wire::entitlement(Some(&message))?;
         policy.narrowed = match self.on_narrow {
-            OnNarrow::Keep => Narrowed::Keep,
-            OnNarrow::Clamp => Narrowed::Clamp,
-            OnNarrow::Revoke => Narrowed::Revoke,
+            OnNarrow::Keep => NarrowingPolicy::Keep,
+            OnNarrow::Clamp => NarrowingPolicy::Clamp,
+            OnNarrow::Revoke => NarrowingPolicy::Revoke,
         };
         Ok(super::Entitlement { policy, strict: self.strict })
     }
@@ -334,9 +334,9 @@ impl From<&super::Entitlement> for Entitlement {
             keep_alive: policy.keep_alive_ms.map(duration),
             schedule: policy.schedule.clone().map(Text),
             on_narrow: match policy.narrowed {
-                Narrowed::Keep => OnNarrow::Keep,
-                Narrowed::Clamp => OnNarrow::Clamp,
-                Narrowed::Revoke => OnNarrow::Revoke,
+                NarrowingPolicy::Keep => OnNarrow::Keep,
+                NarrowingPolicy::Clamp => OnNarrow::Clamp,
+                NarrowingPolicy::Revoke => OnNarrow::Revoke,
             },
         }
     }

@@ -9,7 +9,7 @@ use portcullis_cli::{Global, output, values};
 use portcullis_client::{Client, v1};
 use portcullis_machine::command::Update;
 use portcullis_machine::membership::{Graph, GraphSource, LockReach};
-use portcullis_model::{Clock, Relationship, Revision, TenantId, Token, TupleFilter};
+use portcullis_model::{Clock, ConsistencyToken, Relationship, Revision, TenantId, TupleFilter};
 use portcullis_sync::remote::{self, Remote};
 use tokio::time::timeout_at;
 
@@ -32,7 +32,7 @@ pub(super) async fn warn(client: &Client, global: &Global, position: Option<&v1:
     }
 }
 
-async fn find(client: &Client, global: &Global, written: Token, deleted: Deleted) -> anyhow::Result<()> {
+async fn find(client: &Client, global: &Global, written: ConsistencyToken, deleted: Deleted) -> anyhow::Result<()> {
     let deadline = Instant::now() + TIMEOUT;
     let prepare = async {
         // A refused call would be recorded against the caller.
@@ -46,7 +46,7 @@ async fn find(client: &Client, global: &Global, written: Token, deleted: Deleted
     if locks.is_empty() {
         return Ok(());
     }
-    let earlier = Token { revision: Revision(written.revision.0.saturating_sub(1)), ..written };
+    let earlier = ConsistencyToken { revision: Revision(written.revision.0.saturating_sub(1)), ..written };
     let before = Remote::new(client.clone(), schemas.clone(), Some(&earlier.to_string()), deadline);
     let after = Remote::new(client.clone(), schemas, None, deadline);
     let search = move || {

@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use futures::TryStreamExt;
 use portcullis_audit::Leaf;
 use portcullis_client::v1;
-use portcullis_model::{Object, Relationship, Revision, Subject, Token};
+use portcullis_model::{ConsistencyToken, Object, Relationship, Revision, Subject};
 use portcullis_node::ROOT_GROUP;
 
 use super::{LoggedDecision, Replay, ReplayResult, SkipReason};
@@ -26,8 +26,8 @@ impl Replay {
             results.iter_mut().filter(|(_, came)| matches!(came, ReplayResult::Differs(_))).collect();
         let first = differing.iter().map(|(made, _)| &made.recorded).min_by_key(|recorded| recorded.revision);
         // All decisions of a log were made in one shard.
-        let Some(first) =
-            first.map(|first| Token { group: self.group_of(&first.tenant), revision: Revision(first.revision) })
+        let Some(first) = first
+            .map(|first| ConsistencyToken { group: self.group_of(&first.tenant), revision: Revision(first.revision) })
         else {
             return Ok(());
         };
@@ -48,7 +48,7 @@ impl Replay {
     }
 
     /// Returns the pseudonyms of the subjects erased from a revision on, each with the last revision of its erasure.
-    async fn erasures_since(&self, since: Token) -> anyhow::Result<BTreeMap<Object, u64>> {
+    async fn erasures_since(&self, since: ConsistencyToken) -> anyhow::Result<BTreeMap<Object, u64>> {
         let shards = if since.group == ROOT_GROUP {
             vec![all_shards::root()]
         } else {

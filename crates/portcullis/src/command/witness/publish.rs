@@ -9,7 +9,7 @@ use portcullis_audit::witness::{Alarm, ReportedHead};
 use portcullis_audit::{PublicKey, tree};
 use portcullis_cli::Global;
 use portcullis_cli::connect::read;
-use portcullis_client::{Client, Credential, Error, Kind, Options, Trust, v1};
+use portcullis_client::{Client, Credential, Error, Kind, Options, TrustBundle, v1};
 use portcullis_model::{NameError, WebhookUrl};
 use portcullis_webhook::send::Sender;
 
@@ -98,7 +98,7 @@ impl Flags {
         let file = |path: &Option<PathBuf>, flag| read(path.as_deref(), flag);
         let mut options = Options::new(nodes.iter().cloned());
         options.timeout = global.timeout;
-        options.trust = file(&self.publish_ca_file, "--publish-ca-file")?.map(Trust::Authorities);
+        options.trust = file(&self.publish_ca_file, "--publish-ca-file")?.map(TrustBundle::Authorities);
         let key = file(&self.publish_api_key_file, "--publish-api-key-file")?;
         options.credential = key.map(|key| Credential::new(key.trim().to_owned()));
         Client::new(options).with_context(|| format!("--publish {CLUSTER}{}", nodes.join(",")))

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use portcullis_machine::Effect;
 use portcullis_machine::elevation::Put;
-use portcullis_model::{Entitlement, Narrowed, Policy, RequestState, Subject, Verdict};
+use portcullis_model::{Entitlement, NarrowingPolicy, Policy, RequestState, Subject, Verdict};
 
 use super::writes::only_removes;
 use super::{Answered, Applied};
@@ -130,7 +130,8 @@ pub(super) fn narrowing_covers_all(applied: &Applied<'_>) -> Result<()> {
     let tenant = change.tenant.as_str();
     for (id, old) in &before.records(tenant).entitlements {
         let new = after.records(tenant).entitlements.get(id).cloned();
-        let keeps = [Some(old), new.as_ref()].into_iter().flatten().any(|it| it.policy.narrowed == Narrowed::Keep);
+        let keeps =
+            [Some(old), new.as_ref()].into_iter().flatten().any(|it| it.policy.narrowed == NarrowingPolicy::Keep);
         if keeps || new.as_ref().is_some_and(|new| new.modified == old.modified) {
             continue;
         }

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use portcullis_machine::elevation::{self, Elevation, Ending, Extension};
 use portcullis_machine::{Command, Effect, Refusal, idp};
-use portcullis_model::{Grant, Narrowed, RequestState, Verdict};
+use portcullis_model::{Grant, NarrowingPolicy, RequestState, Verdict};
 
 use super::Applied;
 use super::elevation::Held;
@@ -68,7 +68,7 @@ pub(super) fn narrowing_obeys_conditions(applied: &Applied<'_>) -> Result<()> {
     for (id, new) in &after.records(tenant).entitlements {
         let is_changed =
             before.records(tenant).entitlements.get(id).is_some_and(|old| old.policy.deny_if != new.policy.deny_if);
-        if is_changed && new.policy.narrowed != Narrowed::Keep {
+        if is_changed && new.policy.narrowed != NarrowingPolicy::Keep {
             let mut grants = Held::all(after, tenant).into_iter().filter(|held| held.entitlement == *id);
             grants.try_for_each(|held| applied.require_not_denied(&held.id))?;
         }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
-use portcullis_model::Token;
+use portcullis_model::ConsistencyToken;
 use serde_json::Value;
 
 use super::Answered;
@@ -52,7 +52,7 @@ pub(super) fn match_the_model(answered: &Answered<'_>) -> Result<()> {
 
 /// Returns the revisions that a call may have read, if they are known.
 fn revisions(answered: &Answered<'_>, consistency: &Value) -> Option<Revisions> {
-    let exact = text(&consistency["at_exact"]).parse::<Token>().ok().map(|token| token.revision.0);
+    let exact = text(&consistency["at_exact"]).parse::<ConsistencyToken>().ok().map(|token| token.revision.0);
     let is_linearizable = consistency.as_object().is_none_or(|mode| mode.keys().all(|name| name == "linearizable"));
     let named = exact.or(answered.reply.revision());
     named.map(|revision| (revision, revision)).or(is_linearizable.then_some(answered.revisions))

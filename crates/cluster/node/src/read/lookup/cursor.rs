@@ -4,7 +4,7 @@
 //! access, and a checksum suffices. That of a historical lookup gives the past, and is authenticated.
 
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
-use portcullis_model::{Clock, GroupId, ObjectKey, Revision, TenantId, Timestamp, Token};
+use portcullis_model::{Clock, ConsistencyToken, GroupId, ObjectKey, Revision, TenantId, Timestamp};
 use ring::hmac;
 use sha2::{Digest, Sha256};
 
@@ -13,7 +13,7 @@ use super::LookupQuery;
 /// A position in a lookup's results, with the lookup's version and evaluation time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cursor {
-    pub(super) token: Token,
+    pub(super) token: ConsistencyToken,
     pub(super) now: Clock,
     pub(super) after: ObjectKey,
     /// Whether the lookup began at an exact revision or time.
@@ -75,7 +75,7 @@ impl Cursor {
         };
         let group = u32::from_be_bytes(head[1..5].try_into().expect("INVARIANT: the head has its length"));
         Ok(Self {
-            token: Token { group: GroupId(group), revision: Revision(number(5)) },
+            token: ConsistencyToken { group: GroupId(group), revision: Revision(number(5)) },
             now: Clock { reading: Timestamp(number(13).cast_signed()), error_ms: number(21) },
             after,
             is_historical: head[0] == HISTORICAL,
@@ -85,7 +85,13 @@ impl Cursor {
 
 /// Encodes a cursor, which is historical if there is a key. `authzed.api.v1` has one for every result, so this avoids
 /// formatting.
-pub(super) fn text(token: Token, now: Clock, after: &ObjectKey, binding: &str, key: Option<&CursorKey>) -> String {
+pub(super) fn text(
+    token: ConsistencyToken,
+    now: Clock,
+    after: &ObjectKey,
+    binding: &str,
+    key: Option<&CursorKey>,
+) -> String {
     let mut head = [if key.is_some() { HISTORICAL } else { ORDINARY }; HEAD_BYTES];
     let after = after.as_str().as_bytes();
     head[1..5].copy_from_slice(&token.group.0.to_be_bytes());
@@ -143,7 +149,7 @@ mod tests {
     #[test]
     fn cursors_have_a_stable_encoding_and_are_bound_to_their_query() {
         let cursor = Cursor {
-            token: Token { group: GroupId(1), revision: Revision(7) },
+            token: ConsistencyToken { group: GroupId(1), revision: Revision(7) },
             now: Clock { reading: Timestamp(-2), error_ms: 250 },
             after: "plan".parse().unwrap(),
             is_historical: false,
@@ -179,7 +185,10 @@ mod tests {
 
     #[test]
     fn a_historical_cursor_needs_the_key() {
-        let at = (Token { group: GroupId(1), revision: Revision(7) }, Clock { reading: Timestamp(2), error_ms: 0 });
+        let at = (
+            ConsistencyToken { group: GroupId(1), revision: Revision(7) },
+            Clock { reading: Timestamp(2), error_ms: 0 },
+        );
         let (tenant, query, key) = (TenantId::default_tenant(), sought("user:a"), CursorKey::new(b"secret"));
         let issue = |key| text(at.0, at.1, &"plan".parse().unwrap(), &binding(&tenant, &query), Some(key));
         assert!(Cursor::parse(&issue(&key), &tenant, &query, &key).unwrap().is_historical);

@@ -15,7 +15,7 @@ use portcullis_consensus::{ReadWatermark, View};
 use portcullis_eval::{Budget, DependencySet};
 use portcullis_lease::Fault;
 use portcullis_machine::{Effect, StrictHolders, Touch};
-use portcullis_model::{GrantFilter, Object, Revision, Subject, SubjectFilter, TupleFilter, Which, limit};
+use portcullis_model::{GrantFilter, Object, Revision, Subject, SubjectFilter, SubjectIdSelector, TupleFilter, limit};
 use portcullis_storage::state::Stored;
 use tokio::time::Instant;
 
@@ -276,7 +276,10 @@ fn selected_subject(touch: &Touch) -> Option<Object> {
     match touch {
         Touch::Relationships(
             _,
-            TupleFilter { subject: Some(SubjectFilter { object_type, which: Some(Which::One(key)), .. }), .. },
+            TupleFilter {
+                subject: Some(SubjectFilter { object_type, which: Some(SubjectIdSelector::One(key)), .. }),
+                ..
+            },
         ) => Some(Object { object_type: object_type.clone(), key: key.clone() }),
         Touch::Grants(
             _,

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use portcullis_eval::{self as eval, Budget, DependencySet, EvaluationContext, Query};
 use portcullis_machine::{Change, Effect, Item};
 use portcullis_model::{
-    Clock, Context, Contextual, Object, PermissionName, RelationName, Revision, Subject, TenantId, Timestamp, Token,
-    TypeName, limit,
+    Clock, ConsistencyToken, Context, Contextual, Object, PermissionName, RelationName, Revision, Subject, TenantId,
+    Timestamp, TypeName, limit,
 };
 use portcullis_storage::state::{ReadLimits, Stored, View};
 use tokio::time::Instant;
@@ -56,7 +56,7 @@ pub struct LookbackQuery {
 pub enum When {
     Now,
     /// The time of a revision.
-    Revision(Token),
+    Revision(ConsistencyToken),
     Time(Timestamp),
 }
 
@@ -201,7 +201,7 @@ impl Checks<'_> {
                 let made = blocking(move || Ok(reader.present()?.tenant(&of)?)).await?;
                 // The latest rows may contain a tenant that is not visible yet.
                 let made = made.filter(|made| made.created <= self.node.visible()).ok_or(missing)?;
-                let revision = Token { group: self.node.group_id(), revision: made.created };
+                let revision = ConsistencyToken { group: self.node.group_id(), revision: made.created };
                 let first = match since {
                     When::Now => made.created,
                     When::Revision(token) => token.revision,
@@ -314,7 +314,7 @@ impl Checks<'_> {
             Some(next) => *view = Arc::new(next),
             // Rebuild from disk, but only if the version will be evaluated.
             None if matters => {
-                let token = Token { group: self.node.group_id(), revision: change.revision };
+                let token = ConsistencyToken { group: self.node.group_id(), revision: change.revision };
                 *view = self.node.exactly(token, tenant, *deadline).await?.view;
             }
             None => {}

@@ -10,7 +10,7 @@
 
 use portcullis_machine::shard::moves::{Move, Put, Stage};
 use portcullis_machine::{Effect, Item};
-use portcullis_model::{Revision, TenantId, Timestamp, Token};
+use portcullis_model::{ConsistencyToken, Revision, TenantId, Timestamp};
 use tokio::time::Instant;
 
 use super::source::CHANGES;
@@ -24,7 +24,7 @@ use crate::watch::WatchFilter;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Position {
     /// It has all changes up to this token.
-    Token(Token),
+    Token(ConsistencyToken),
     /// It has all changes before this time.
     Time(Timestamp),
 }
@@ -38,7 +38,7 @@ impl Shards<'_> {
         position: Position,
         filter: Option<&WatchFilter>,
         deadline: Instant,
-    ) -> Result<Option<Token>, ViewError> {
+    ) -> Result<Option<ConsistencyToken>, ViewError> {
         if let Position::Token(token) = position {
             self.require_not_lost(tenant, token)?;
         }
@@ -48,7 +48,7 @@ impl Shards<'_> {
             Position::Time(time) => self.require_after_arrival(tenant, time),
         };
         let Err(moved) = checked else { return Ok(None) };
-        let resumed = Ok(Some(Token { group: self.node.group_id, revision: arrival.revision }));
+        let resumed = Ok(Some(ConsistencyToken { group: self.node.group_id, revision: arrival.revision }));
         let since = match position {
             Position::Token(token) if token.group != arrival.from => return Err(moved),
             Position::Token(token) if filter.is_some() && token.revision >= arrival.last_watched => return resumed,

@@ -11,7 +11,7 @@ use portcullis_consensus::Peer;
 use portcullis_machine::command::RetireNode;
 use portcullis_machine::shard::Registration;
 use portcullis_machine::shard::recovery::{Reconcile, RootRecovery};
-use portcullis_model::{NodeId, Trust};
+use portcullis_model::{NodeId, TrustBundle};
 use portcullis_storage::ROOT_GROUP;
 use tokio::time::Instant;
 
@@ -82,7 +82,8 @@ impl Shards<'_> {
         }
         if newest.trust.authorities != own.trust.authorities && !newest.trust.authorities.is_empty() {
             let authorities = newest.trust.authorities.clone();
-            self.commit(Reconcile::Authorities(Trust { authorities, ..Trust::default() }), deadline).await?;
+            self.commit(Reconcile::Authorities(TrustBundle { authorities, ..TrustBundle::default() }), deadline)
+                .await?;
         }
         Ok(differs)
     }

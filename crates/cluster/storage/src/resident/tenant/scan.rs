@@ -1,7 +1,7 @@
 //! Searches all relationships or names in memory, for the filters that no index on disk answers.
 
 use portcullis_eval::{NodeKey, ObjectKey, RelationKey, Snapshot};
-use portcullis_model::{Tuple, TupleFilter, TypeName, Which};
+use portcullis_model::{SubjectIdSelector, Tuple, TupleFilter, TypeName};
 
 use super::TenantIndex;
 use crate::resident::links::{Row, Side};
@@ -52,8 +52,8 @@ impl TenantIndex {
         let has_resource =
             filter.resource_type.as_ref().zip(filter.resource_key.as_ref()).is_none_or(|(of, id)| has(of, id.as_str()));
         let has_subject = filter.subject.as_ref().is_none_or(|subject| match &subject.which {
-            Some(Which::One(id)) => has(&subject.object_type, id.as_str()),
-            Some(Which::Wildcard) => self.wildcard(&subject.object_type).is_some(),
+            Some(SubjectIdSelector::One(id)) => has(&subject.object_type, id.as_str()),
+            Some(SubjectIdSelector::Wildcard) => self.wildcard(&subject.object_type).is_some(),
             None => true,
         });
         self.is_spilled() || (has_resource && has_subject)

@@ -1,6 +1,8 @@
 //! A scan of relationship keys that seeks past the ranges that a filter excludes.
 
-use portcullis_model::{ObjectKey, RelationName, Relationship, SubjectFilter, TenantId, TupleFilter, TypeName, Which};
+use portcullis_model::{
+    ObjectKey, RelationName, Relationship, SubjectFilter, SubjectIdSelector, TenantId, TupleFilter, TypeName,
+};
 
 use crate::state::cursor::{Cursor, Seekable, after_all};
 use crate::state::reads::StoreError;
@@ -177,8 +179,10 @@ impl Field {
         let object_type = &filter.object_type;
         let starts = match (filter.whole(), &filter.which) {
             (Some(subject), _) => vec![format!("{subject}\0")],
-            (None, Some(Which::One(id))) => vec![format!("{object_type}:{id}\0"), format!("{object_type}:{id}#")],
-            (None, Some(Which::Wildcard)) => vec![format!("{object_type}:*\0")],
+            (None, Some(SubjectIdSelector::One(id))) => {
+                vec![format!("{object_type}:{id}\0"), format!("{object_type}:{id}#")]
+            }
+            (None, Some(SubjectIdSelector::Wildcard)) => vec![format!("{object_type}:*\0")],
             (None, None) => vec![format!("{object_type}:")],
         };
         let userset = match &filter.relation {

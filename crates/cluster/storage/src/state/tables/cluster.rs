@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_lease::Configuration;
 use portcullis_machine::{Change, Read, State};
-use portcullis_model::{ClusterId, NodeId, Object, Region, Revision, TenantId, Timestamp, Trust};
+use portcullis_model::{ClusterId, NodeId, Object, Region, Revision, TenantId, Timestamp, TrustBundle};
 
 use super::InUse;
 use crate::state::erasure::{self, ErasureAction, Row};
@@ -55,7 +55,7 @@ pub(crate) static VERSION: Single<u32> = CLUSTER.single("version");
 /// The time of the last command, in milliseconds.
 pub(crate) static STAMP: Single<i64> = CLUSTER.single("stamp");
 pub(crate) static LEASES: Single<Configuration> = CLUSTER.single("leases");
-pub(crate) static TRUST: Single<Trust> = CLUSTER.single("trust");
+pub(crate) static TRUST: Single<TrustBundle> = CLUSTER.single("trust");
 pub(crate) static LEADER_PREFERENCE: Single<Vec<Region>> = CLUSTER.single("leader-preference");
 pub(crate) static HISTORY_RETENTION_S: Single<u64> = CLUSTER.single("history-retention");
 pub(crate) static HISTORY_FLOOR: Single<Revision> = CLUSTER.single("history");

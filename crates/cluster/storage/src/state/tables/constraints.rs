@@ -2,7 +2,8 @@
 
 use portcullis_machine::elevation::Group;
 use portcullis_model::{
-    EntitlementId, Grant, GrantId, Object, RoleId, Separation, SeparationId, Subject, TenantId, Terms, Timestamp, limit,
+    EntitlementId, Grant, GrantConstraints, GrantId, Object, RoleId, Separation, SeparationId, Subject, TenantId,
+    Timestamp, limit,
 };
 
 use super::grant_lists::ended_label_keys;
@@ -17,7 +18,7 @@ use crate::state::table::{Erase, Index, Kind, Table, key_type, tables};
 tables! {
     /// Grant constraints other than the time window, by grant.
     #[kept(Forever("ended grants are evidence"))]
-    TERMS: Table<TenantId, GrantId, Terms> = Table::new(0x65, Kind::Versioned, Erase::Skip);
+    TERMS: Table<TenantId, GrantId, GrantConstraints> = Table::new(0x65, Kind::Versioned, Erase::Skip);
     /// Live grants by entitlement, session and tag.
     #[kept(Live)]
     GRANT_BY_GROUP: Index<(Group, GrantId)> = Table::index(0x66);
@@ -44,7 +45,7 @@ key_type!(Group, &'a Group, |key, group| match group {
 
 impl<R: Source> TableReader<R> {
     /// Returns a grant's constraints other than its time window, if it has any.
-    pub fn terms(&self, tenant: &TenantId, grant: &GrantId) -> Result<Option<Terms>, R::Error> {
+    pub fn terms(&self, tenant: &TenantId, grant: &GrantId) -> Result<Option<GrantConstraints>, R::Error> {
         self.rows.get(&TERMS, tenant, grant)
     }
 
@@ -87,7 +88,7 @@ impl Reads {
 }
 
 impl Batch<'_> {
-    pub(super) fn put_terms(&mut self, tenant: &TenantId, terms: &Terms) -> Result<(), StoreError> {
+    pub(super) fn put_terms(&mut self, tenant: &TenantId, terms: &GrantConstraints) -> Result<(), StoreError> {
         self.put(&TERMS, tenant, &terms.grant, terms)?;
         match self.reads.get(&GRANT, tenant, &terms.grant)? {
             Some(grant) if grant.state.is_live() => self.index_groups(tenant, terms, true),
@@ -114,7 +115,7 @@ impl Batch<'_> {
         Ok(())
     }
 
-    fn index_groups(&mut self, tenant: &TenantId, terms: &Terms, present: bool) {
+    fn index_groups(&mut self, tenant: &TenantId, terms: &GrantConstraints, present: bool) {
         for group in Group::of(terms) {
             self.index(GRANT_BY_GROUP.key(self.keys, tenant, (&group, &terms.grant)), present);
         }

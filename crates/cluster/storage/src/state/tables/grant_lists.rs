@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use portcullis_machine::elevation::Group;
-use portcullis_model::{Grant, GrantFilter, GrantId, Object, RoleId, Subject, TenantId, Terms};
+use portcullis_model::{Grant, GrantConstraints, GrantFilter, GrantId, Object, RoleId, Subject, TenantId};
 
 use super::constraints::{GRANT_BY_GROUP, TERMS};
 use super::grants::{GRANT, GRANT_BY_ROLE, GRANT_BY_SCOPE, GRANT_BY_SUBJECT};
@@ -135,7 +135,8 @@ impl GrantSelection<'_> {
                 return Ok(Some(grant));
             }
             let key = TERMS.key(keys, tenant, id);
-            let terms: Option<Terms> = rows.row(&key)?.map(|row| decode(key.as_bytes(), &row)).transpose()?;
+            let terms: Option<GrantConstraints> =
+                rows.row(&key)?.map(|row| decode(key.as_bytes(), &row)).transpose()?;
             Ok(terms.is_none_or(|terms| terms.entitlement.is_none()).then_some(grant))
         };
         self.candidates(rows, tenant)?.page(after, max, &find)
@@ -207,7 +208,7 @@ pub(in crate::state) fn ended_keys(keys: Keys, tenant: &TenantId, grant: &Grant)
 }
 
 /// Returns the index keys of an ended grant by its session and tags.
-pub(in crate::state) fn ended_label_keys(keys: Keys, tenant: &TenantId, terms: &Terms) -> Vec<Key> {
+pub(in crate::state) fn ended_label_keys(keys: Keys, tenant: &TenantId, terms: &GrantConstraints) -> Vec<Key> {
     let labels = Group::of(terms).filter(|group| !matches!(group, Group::Entitlement(_)));
     labels.map(|label| ENDED_GRANT.key(keys, tenant, (GrantList::Label(&label), &terms.grant))).collect()
 }

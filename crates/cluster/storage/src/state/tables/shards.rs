@@ -10,7 +10,9 @@ use portcullis_machine::shard::{
     HistoryHash, Phase, Placement, Progress, Put, Records, Registration, Shard, ShardCommand, relayed_tenant,
 };
 use portcullis_machine::{Change, Command, Effect, Read, elevation, old_rules};
-use portcullis_model::{ClusterId, GroupId, LockId, NodeId, Revision, Subject, Tenant, TenantId, Trust, TupleFilter};
+use portcullis_model::{
+    ClusterId, GroupId, LockId, NodeId, Revision, Subject, Tenant, TenantId, TrustBundle, TupleFilter,
+};
 use serde::{Deserialize, Serialize};
 
 use super::cluster::{
@@ -68,7 +70,7 @@ pub struct Listing {
     /// The nodes that joined without the root and have not been removed.
     pub registrations: Vec<Registration>,
     pub retired: Vec<NodeId>,
-    pub trust: Trust,
+    pub trust: TrustBundle,
     pub version: u32,
     /// The number of the root's incarnation, or 0.
     pub incarnation: Revision,

@@ -5,7 +5,7 @@ use portcullis_machine::command::{
 };
 use portcullis_machine::elevation::{CreateSeparation, Elevation, Put};
 use portcullis_machine::{Effect, State, VERSION_SUPPORTED, old_rules};
-use portcullis_model::{Entitlement, Policy, SeparationKind, Terms, Tuple};
+use portcullis_model::{Entitlement, GrantConstraints, Policy, SeparationKind, Tuple};
 
 use super::costs::{Costs, assert_flat, command};
 use super::scripts::apply_change;
@@ -50,7 +50,10 @@ fn grant(id: &str, subject: &str, granted: &str, start: Option<Timestamp>) -> Co
 
 /// Puts a grant under the sample entitlement.
 fn requested(tenant: TenantId, id: &str) -> Effect {
-    Effect::Elevation { tenant, put: Put::Terms(Box::new(Terms { grant: grant_id(id), ..samples::terms() })) }
+    Effect::Elevation {
+        tenant,
+        put: Put::Terms(Box::new(GrantConstraints { grant: grant_id(id), ..samples::terms() })),
+    }
 }
 
 fn separate(kind: SeparationKind) -> Envelope {

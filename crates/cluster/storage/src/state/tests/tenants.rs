@@ -6,7 +6,7 @@ use portcullis_machine::command::{CreateGrant, CreateLock, CreateRole, End};
 use portcullis_machine::elevation::Elevation;
 use portcullis_machine::elevation::access_review::{self, CreateReview};
 use portcullis_machine::{Change, Effect, Idempotency, State};
-use portcullis_model::{Fate, GrantFilter, Role, Tenant, TupleFilter};
+use portcullis_model::{GrantFilter, ReviewOutcome, Role, Tenant, TupleFilter};
 
 use super::*;
 use crate::state::Due;
@@ -51,7 +51,7 @@ fn furnish(bench: &mut Bench, name: &str) {
         filter: GrantFilter::default(),
         reviewers: ["user:c".parse().unwrap()].into(),
         due: access_review::Due::After(90_000),
-        unanswered: Fate::Revoke,
+        unanswered: ReviewOutcome::Revoke,
     };
     bench.done(envelope(&tenant, Command::Elevate(Elevation::CreateReview(Box::new(review)))));
     bench.done(write(&tenant, vec![touch("group:g#member@user:a"), touch("document:a#parent@folder:f")]));

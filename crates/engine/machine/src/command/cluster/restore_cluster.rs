@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use portcullis_lease::Roster;
-use portcullis_model::{Authority, ClusterId, NodeId, Revision, TenantId, Trust, limit};
+use portcullis_model::{CertificateAuthority, ClusterId, NodeId, Revision, TenantId, TrustBundle, limit};
 use serde::{Deserialize, Serialize};
 
 use crate::apply::is_expired;
@@ -21,7 +21,7 @@ pub struct RestoreCluster {
     /// How the new cluster continues the previous one.
     pub succession: Succession,
     /// The trusted certificate authorities, with their keys encrypted for the new cluster id.
-    pub authorities: Vec<Authority>,
+    pub authorities: Vec<CertificateAuthority>,
 }
 
 /// The point at which a cluster took over the state of another.
@@ -57,10 +57,10 @@ pub(crate) fn restart_group<S: State>(
     context: &Context<'_, S>,
     cluster: ClusterId,
     node: NodeId,
-    authorities: Vec<Authority>,
+    authorities: Vec<CertificateAuthority>,
 ) -> Result<Vec<Effect>, Stop> {
     let mut effects = vec![Effect::Cluster(cluster), Effect::AdmitNode(node)];
-    let trust = Trust { authorities, join_tokens: BTreeMap::new() };
+    let trust = TrustBundle { authorities, join_tokens: BTreeMap::new() };
     if trust != context.state.trust()? {
         effects.push(Effect::Trust(Box::new(trust)));
     }

@@ -18,7 +18,7 @@ impl DropAuthority {
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let mut trust = context.state.trust()?;
-        let is_meant = |authority: &portcullis_model::Authority| authority.fingerprint == self.fingerprint;
+        let is_meant = |authority: &portcullis_model::CertificateAuthority| authority.fingerprint == self.fingerprint;
         match trust.authorities.iter().position(is_meant) {
             None => return Err(Refusal::AuthorityMissing(self.fingerprint).into()),
             // The newest authority signs certificates, so it cannot be removed.

@@ -1,7 +1,8 @@
 use std::collections::BTreeSet;
 
 use portcullis_model::{
-    Entitlement, EntitlementId, Justification, Narrowed, Object, Policy, RoleId, Schedule, Step, Subject, TenantId,
+    Entitlement, EntitlementId, Justification, NarrowingPolicy, Object, Policy, RoleId, Schedule, Step, Subject,
+    TenantId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -39,7 +40,7 @@ pub enum Setting {
     MaxUses(Option<u32>),
     KeepAlive(Option<u64>),
     Schedule(Option<Schedule>),
-    OnNarrow(Narrowed),
+    OnNarrow(NarrowingPolicy),
     Strict(bool),
 }
 

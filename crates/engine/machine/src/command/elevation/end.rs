@@ -1,4 +1,4 @@
-use portcullis_model::{Grant, GrantId, GrantState, TenantId, Terms, Verdict};
+use portcullis_model::{Grant, GrantConstraints, GrantId, GrantState, TenantId, Verdict};
 use serde::{Deserialize, Serialize};
 
 use super::extend::is_holder;
@@ -74,7 +74,10 @@ impl EndGrant {
     }
 }
 
-pub(super) fn live<S: State>(context: &Context<'_, S>, id: &GrantId) -> Result<(Grant, Option<Terms>), Stop> {
+pub(super) fn live<S: State>(
+    context: &Context<'_, S>,
+    id: &GrantId,
+) -> Result<(Grant, Option<GrantConstraints>), Stop> {
     let grant = context.state.grant(context.tenant, id)?;
     let grant = grant.ok_or_else(|| crate::Refusal::GrantMissing(id.clone()))?;
     // A grant past its end time has ended, even if its expiry is not recorded yet.

@@ -1,8 +1,8 @@
 use std::collections::BTreeSet;
 
 use portcullis_model::{
-    Alert, AlertRule, Entitlement, EntitlementId, GrantFilter, Justification, Narrowed, Policy, Subject, TenantId,
-    limit,
+    Alert, AlertRule, Entitlement, EntitlementId, GrantFilter, Justification, NarrowingPolicy, Policy, Subject,
+    TenantId, limit,
 };
 use portcullis_schema::Member;
 use serde::{Deserialize, Serialize};
@@ -61,11 +61,11 @@ impl PutEntitlement {
     pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         match (self.replaces, self.policy.narrowed) {
             (false, _) => WriteSet::default(),
-            (true, Narrowed::Keep) => {
+            (true, NarrowingPolicy::Keep) => {
                 WriteSet { may_add: Vec::new(), may_remove: vec![Touch::StrictGrants(tenant.clone())] }
             }
-            (true, Narrowed::Revoke) => WriteSet { may_add: Vec::new(), may_remove: any_grant(tenant) },
-            (true, Narrowed::Clamp) => WriteSet { may_add: any_grant(tenant), may_remove: any_grant(tenant) },
+            (true, NarrowingPolicy::Revoke) => WriteSet { may_add: Vec::new(), may_remove: any_grant(tenant) },
+            (true, NarrowingPolicy::Clamp) => WriteSet { may_add: any_grant(tenant), may_remove: any_grant(tenant) },
         }
     }
 
@@ -130,11 +130,11 @@ impl DeleteEntitlement {
         let mut effects = keep_approval_rules(context, &old)?;
         effects.extend(cancel_outdated(context, &self.id)?);
         effects.push(Effect::Elevation { tenant: context.tenant.clone(), put });
-        if old.policy.narrowed != Narrowed::Keep {
+        if old.policy.narrowed != NarrowingPolicy::Keep {
             effects.extend(revoke(context, holders(context, &old)?).1);
         }
         if context.state.is_strict(context.tenant, &self.id)? {
-            if old.policy.narrowed == Narrowed::Keep {
+            if old.policy.narrowed == NarrowingPolicy::Keep {
                 let mut grants = holders(context, &old)?;
                 grants.retain(|grant| eligibility::is_under(grant, &old));
                 effects.extend(eligibility::end(context, &self.id, grants));

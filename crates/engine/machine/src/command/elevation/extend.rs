@@ -1,4 +1,6 @@
-use portcullis_model::{AccessRequest, Context as Identity, Grant, GrantId, Subject, TenantId, Terms, Timestamp};
+use portcullis_model::{
+    AccessRequest, Context as Identity, Grant, GrantConstraints, GrantId, Subject, TenantId, Timestamp,
+};
 use serde::{Deserialize, Serialize};
 
 use super::eligibility::is_under;
@@ -107,7 +109,7 @@ impl ExtendGrant {
         &self,
         context: &Context<'_, S>,
         grant: &Grant,
-        terms: &Terms,
+        terms: &GrantConstraints,
         requested_ms: Option<u64>,
         approved: Option<&AccessRequest>,
     ) -> Result<Allowance, Stop> {
@@ -145,7 +147,7 @@ impl ExtendGrant {
 }
 
 /// Refuses a keep-alive that the grant's entitlement denies now. The grant of a deleted entitlement has no condition.
-fn check_keep_alive<S: State>(context: &Context<'_, S>, grant: &Grant, terms: &Terms) -> Result<(), Stop> {
+fn check_keep_alive<S: State>(context: &Context<'_, S>, grant: &Grant, terms: &GrantConstraints) -> Result<(), Stop> {
     let Some(id) = &terms.entitlement else { return Ok(()) };
     let found = context.state.entitlement(context.tenant, id)?;
     let Some(entitlement) = found.filter(|found| found.policy.deny_if.is_some() && is_under(grant, found)) else {

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU64;
 
-use portcullis_model::{AccessRequest, Entitlement, Renewal, Subject, Terms, Timestamp};
+use portcullis_model::{AccessRequest, Entitlement, GrantConstraints, Renewal, Subject, Timestamp};
 
 use super::rules::{Allowance, Case, Occasion};
 use super::{Put, RequestTerms};
@@ -50,7 +50,7 @@ pub(super) fn grant<S: State>(
     grant.window.end = Some(keep_alive_ms.map_or(agreed, |ms| agreed.min(begins.plus_ms(ms.get()))));
     // A renewal is also limited by the entitlement's total, whatever the reviewers allowed.
     let latest = begins.plus_ms(limit_ms.unwrap_or(policy.total_ms));
-    let terms = Terms {
+    let terms = GrantConstraints {
         grant: request.id.clone(),
         entitlement: Some(entitlement.id.clone()),
         session: request.session.clone(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use portcullis_model::{Grant, GrantFilter, GrantId, Label, TenantId, Terms, limit};
+use portcullis_model::{Grant, GrantConstraints, GrantFilter, GrantId, Label, TenantId, limit};
 use serde::{Deserialize, Serialize};
 
 use super::{Group, Put, Refusal};
@@ -39,7 +39,7 @@ impl GrantLabelled {
             return Err(Refusal::TooManyTags { given, max, first: first.clone() }.into());
         }
         let (outcome, mut effects) = self.grant.decide(context)?;
-        let terms = Terms {
+        let terms = GrantConstraints {
             grant: self.grant.id.clone(),
             entitlement: None,
             session: self.session.clone(),

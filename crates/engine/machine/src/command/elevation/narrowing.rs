@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_model::{AccessRequest, Entitlement, Grant, Narrowed, RequestState, Subject, Terms, Timestamp, limit};
+use portcullis_model::{
+    AccessRequest, Entitlement, Grant, GrantConstraints, NarrowingPolicy, RequestState, Subject, Timestamp, limit,
+};
 
 use super::period::{Period, over_capacity};
 use super::rules::{Allowance, Case, Occasion, request_of};
@@ -13,7 +15,7 @@ use crate::{Effect, Read, State, old_rules};
 /// A grant that stays, as the new policy allows it.
 struct Kept {
     grant: Grant,
-    terms: Terms,
+    terms: GrantConstraints,
     is_changed: bool,
 }
 
@@ -24,7 +26,7 @@ pub(crate) fn narrow<S: State>(
     new: &Entitlement,
     is_strict: bool,
 ) -> Result<Vec<Effect>, Stop> {
-    if new.policy.narrowed == Narrowed::Keep {
+    if new.policy.narrowed == NarrowingPolicy::Keep {
         return if is_strict { end_ineligible(context, new) } else { Ok(Vec::new()) };
     }
     let mut grants = holders(context, new)?;
@@ -83,7 +85,7 @@ fn covered<S: State>(
         requested_at: approval.requested_at,
         ..request
     };
-    let was_covered = old.policy.narrowed != Narrowed::Keep || request.entitlement_version == old.modified;
+    let was_covered = old.policy.narrowed != NarrowingPolicy::Keep || request.entitlement_version == old.modified;
     let occasion =
         Occasion::Narrowing { grant, approval: &approval, covered_by: was_covered.then_some(&old.policy), earlier };
     let assessment = Case { context, entitlement: new, request: &request, period, occasion }.assess()?;
@@ -92,12 +94,12 @@ fn covered<S: State>(
     }
     let mut allowance = assessment.allowance;
     // The start of a grant is known only within the clock's error.
-    if period.ends <= allowance.ends.plus_ms(context.clock.error_ms) && new.policy.narrowed == Narrowed::Revoke {
+    if period.ends <= allowance.ends.plus_ms(context.clock.error_ms) && new.policy.narrowed == NarrowingPolicy::Revoke {
         allowance.ends = period.ends;
     }
     let (clamped, constrained) = clamped(context, grant, &terms, allowance);
     let is_changed = (&clamped, &constrained) != (grant, &terms);
-    let stays = !is_changed || new.policy.narrowed == Narrowed::Clamp;
+    let stays = !is_changed || new.policy.narrowed == NarrowingPolicy::Clamp;
     Ok(stays.then_some(Kept { grant: clamped, terms: constrained, is_changed }))
 }
 
@@ -119,7 +121,12 @@ fn latest_approval<S: State>(context: &Context<'_, S>, first: &AccessRequest, pe
 }
 
 /// Returns a grant and its constraints, tightened to an allowance.
-fn clamped<S>(context: &Context<'_, S>, grant: &Grant, terms: &Terms, allowance: Allowance) -> (Grant, Terms) {
+fn clamped<S>(
+    context: &Context<'_, S>,
+    grant: &Grant,
+    terms: &GrantConstraints,
+    allowance: Allowance,
+) -> (Grant, GrantConstraints) {
     let period = Period::of(grant, Some(terms), context.clock);
     let mut clamped = grant.clone();
     let mut constrained = terms.clone();
@@ -158,7 +165,7 @@ pub(super) fn shorten<S: State>(context: &Context<'_, S>, grant: &Grant, total_m
     Ok(if is_changed { changed(context, clamped, constrained).into() } else { Vec::new() })
 }
 
-fn changed<S>(context: &Context<'_, S>, grant: Grant, terms: Terms) -> [Effect; 2] {
+fn changed<S>(context: &Context<'_, S>, grant: Grant, terms: GrantConstraints) -> [Effect; 2] {
     let tenant = context.tenant.clone();
     let grant = Box::new(Grant { modified: context.revision, ..grant });
     [Effect::Elevation { tenant: tenant.clone(), put: Put::Terms(Box::new(terms)) }, Effect::PutGrant { tenant, grant }]

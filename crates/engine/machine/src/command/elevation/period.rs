@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use portcullis_model::{Clock, EntitlementId, Grant, Object, Subject, Terms, Timestamp};
+use portcullis_model::{Clock, EntitlementId, Grant, GrantConstraints, Object, Subject, Timestamp};
 
 use crate::command::Context;
 use crate::{Read, State, old_rules};
@@ -20,7 +20,7 @@ pub(crate) struct Period {
 
 impl Period {
     /// Returns the period of a grant. It includes the time that keep-alives can add.
-    pub(crate) fn of(grant: &Grant, terms: Option<&Terms>, clock: Clock) -> Self {
+    pub(crate) fn of(grant: &Grant, terms: Option<&GrantConstraints>, clock: Clock) -> Self {
         let granted_at = grant.granted_at.minus_ms(clock.error_ms);
         let ends = grant.window.end.unwrap_or(Timestamp::MAX);
         Self {

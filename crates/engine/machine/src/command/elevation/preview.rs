@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use portcullis_model::{
-    AccessRequest, AccessReviewId, Actor, Clock, Fate, Object, Reason, RequestId, RequestState, Subject, TenantId,
-    Verdict, Verified,
+    AccessRequest, AccessReviewId, Actor, Clock, Object, Reason, RequestId, RequestState, ReviewOutcome, Subject,
+    TenantId, Verdict, Verified,
 };
 
 use super::access_review::DecideReview;
@@ -112,9 +112,11 @@ fn try_review<S: State>(context: &Context<'_, S>, review: ReviewOf<'_>) -> Resul
                 Some(grant) => Elevation::ReviewRenewal(Box::new(ReviewRenewal { review, grant })),
             }
         }
-        ReviewOf::Access(id) => {
-            Elevation::DecideReview(DecideReview { review: id.clone(), grants: BTreeSet::new(), fate: Fate::Keep })
-        }
+        ReviewOf::Access(id) => Elevation::DecideReview(DecideReview {
+            review: id.clone(),
+            grants: BTreeSet::new(),
+            fate: ReviewOutcome::Keep,
+        }),
     });
     let (_, effects) = command.decide(context)?;
     admission::check(context, command.declaration().parties, &effects)

@@ -2,7 +2,7 @@
 //! the grant. An automatic approval is recorded in the same way, so that narrowing can test it again.
 
 use portcullis_model::{
-    AccessRequest, Grant, GrantId, RequestId, RequestState, Subject, TenantId, Terms, Timestamp, Verdict,
+    AccessRequest, Grant, GrantConstraints, GrantId, RequestId, RequestState, Subject, TenantId, Timestamp, Verdict,
 };
 use serde::{Deserialize, Serialize};
 
@@ -85,7 +85,7 @@ pub(super) fn request_if_needed<S: State>(
     context: &Context<'_, S>,
     extension: &ExtendGrant,
     grant: &Grant,
-    terms: &Terms,
+    terms: &GrantConstraints,
     requested_end: Timestamp,
 ) -> Result<Option<Decided<Box<AccessRequest>>>, Stop> {
     let Context { state, tenant, clock, revision, .. } = context;

@@ -8,7 +8,7 @@ mod approval;
 use std::num::NonZeroU64;
 
 use portcullis_model::{
-    AccessRequest, Entitlement, Grant, GrantFilter, Justification, Policy, Subject, Terms, Timestamp, limit,
+    AccessRequest, Entitlement, Grant, GrantConstraints, GrantFilter, Justification, Policy, Subject, Timestamp, limit,
 };
 
 use super::condition::{self, Answer};
@@ -158,7 +158,7 @@ impl Assessment {
 
 impl Allowance {
     /// Imposes the keep-alive and the use limit on a grant that is held until `ends`, where they are tighter than its own.
-    pub(super) fn constrain(self, terms: &mut Terms, ends: Timestamp) {
+    pub(super) fn constrain(self, terms: &mut GrantConstraints, ends: Timestamp) {
         terms.uses_left = terms.uses_left.into_iter().chain(self.uses_max).min();
         terms.keep_alive_ms = terms.keep_alive_ms.into_iter().chain(self.keep_alive_ms).min();
         terms.agreed_end = terms.keep_alive_ms.map(|_| ends);

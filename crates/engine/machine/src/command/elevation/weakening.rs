@@ -1,6 +1,6 @@
 //! Detects updates that make it easier to get a request approved.
 
-use portcullis_model::{Alternative, Policy, Step};
+use portcullis_model::{ApprovalRule, Policy, Step};
 
 /// Returns whether `new` may approve a request that `old` would not. Conditions and groups are compared by name, so replacing one
 /// counts as weakening.
@@ -27,7 +27,7 @@ pub(crate) fn completes(steps: &[Step], others: &[Step]) -> bool {
 
 /// Returns whether every way to complete `new` also completes `old`, with no higher threshold for denials.
 fn implies(new: &Step, old: &Step) -> bool {
-    let is_as_strong = |new: &Alternative, old: &Alternative| {
+    let is_as_strong = |new: &ApprovalRule, old: &ApprovalRule| {
         new.approvals >= old.approvals && new.denials <= old.denials && new.reviewers.is_subset(&old.reviewers)
     };
     new.alternatives.iter().all(|new| old.alternatives.iter().any(|old| is_as_strong(new, old)))

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use portcullis_model::{
-    AccessRequest, AccessReview, Entitlement, Fate, Grant, GrantId, RequestState, ReviewedGrant, Step, Subject, Terms,
-    Window, limit,
+    AccessRequest, AccessReview, Entitlement, Grant, GrantConstraints, GrantId, RequestState, ReviewOutcome,
+    ReviewedGrant, Step, Subject, Window, limit,
 };
 
 use super::Defect;
@@ -37,10 +37,10 @@ impl<S: State> Importer<'_, S> {
         Ok(())
     }
 
-    pub(super) fn check_constraints(&self, grant: &Grant, terms: Option<&Terms>) -> Result<(), Stop> {
+    pub(super) fn check_constraints(&self, grant: &Grant, terms: Option<&GrantConstraints>) -> Result<(), Stop> {
         let Window { start, end } = grant.window;
         self.require_consistent(!grant.state.is_live() || Window::new(start, end).is_ok(), Defect::GrantState)?;
-        let Some(Terms { entitlement, renewal, agreed_end, keep_alive_ms, uses_left, .. }) = terms else {
+        let Some(GrantConstraints { entitlement, renewal, agreed_end, keep_alive_ms, uses_left, .. }) = terms else {
             return Ok(());
         };
         // Without an agreed end, keep-alives would extend a grant for ever.
@@ -129,7 +129,8 @@ impl<S: State> Importer<'_, S> {
     }
 
     pub(super) fn check_access_review(&self, review: &AccessReview, items: &[ReviewedGrant]) -> Result<(), Stop> {
-        let kept = items.iter().filter(|item| item.decision.as_ref().is_some_and(|one| one.fate == Fate::Keep));
+        let kept =
+            items.iter().filter(|item| item.decision.as_ref().is_some_and(|one| one.fate == ReviewOutcome::Keep));
         let are_named = (1..=limit::ENTITLEMENT_ENTRIES_MAX).contains(&review.reviewers.len())
             && !review.reviewers.iter().any(|reviewer| matches!(reviewer, Subject::Wildcard(_)));
         self.require_consistent(kept.count() == review.kept as usize && are_named, Defect::ReviewMismatch)

@@ -1,8 +1,8 @@
 //! The records that make up a tenant. Revisions have no meaning in another cluster, so an import ignores and replaces them.
 
 use portcullis_model::{
-    AccessRequest, AccessReview, Deactivation, Entitlement, External, Grant, Lock, Quotas, ReviewedGrant, Risk, Role,
-    Route, Separation, Terms, Tuple,
+    AccessRequest, AccessReview, Deactivation, Entitlement, External, Grant, GrantConstraints, Lock, Quotas,
+    ReviewedGrant, Risk, Role, Route, Separation, Tuple,
 };
 use serde::{Deserialize, Serialize};
 
@@ -65,7 +65,7 @@ pub enum Record {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantRecord {
     pub grant: Grant,
-    pub terms: Option<Terms>,
+    pub terms: Option<GrantConstraints>,
     /// Whether it was made under an entitlement that has been deleted, although another may have the same ID.
     pub entitlement_deleted: bool,
 }

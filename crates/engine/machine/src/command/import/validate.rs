@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use portcullis_model::{
-    AccessRequest, AccessReview, Deactivation, Entitlement, External, Fate, Grant, GrantState, Lock, ReviewedGrant,
-    Revision, Role, Route, RouteId, Separation, Subject, Tuple, Window, limit,
+    AccessRequest, AccessReview, Deactivation, Entitlement, External, Grant, GrantState, Lock, ReviewOutcome,
+    ReviewedGrant, Revision, Role, Route, RouteId, Separation, Subject, Tuple, Window, limit,
 };
 use portcullis_schema::Schema;
 
@@ -268,7 +268,7 @@ impl<'a, S: State> Importer<'a, S> {
         self.require(state.reviewed_grant(tenant, &item.review, &item.grant)?.is_none(), Defect::Repeated)?;
         let grant = state.grant(tenant, &item.grant)?;
         self.require(grant.is_some(), Defect::ReviewMismatch)?;
-        let is_revoked = item.decision.as_ref().is_some_and(|decision| decision.fate == Fate::Revoke);
+        let is_revoked = item.decision.as_ref().is_some_and(|decision| decision.fate == ReviewOutcome::Revoke);
         self.require_consistent(!is_revoked || grant.is_some_and(|one| !one.state.is_live()), Defect::ReviewMismatch)?;
         self.progress.awaiting_review += 1;
         self.put(Put::ReviewedGrant(Box::new(item.clone())));

@@ -40,8 +40,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{
-    ClusterId, Deactivation, Grant, GrantId, GrantState, GroupId, Lock, LockId, NodeId, Object, Relationship, Revision,
-    Role, RoleId, Tenant, TenantId, Terms, Timestamp,
+    ClusterId, Deactivation, Grant, GrantConstraints, GrantId, GrantState, GroupId, Lock, LockId, NodeId, Object,
+    Relationship, Revision, Role, RoleId, Tenant, TenantId, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 
@@ -61,7 +61,7 @@ pub enum Row {
     Role(RoleId, Option<Box<Role>>),
     Grant(GrantId, Option<Box<Grant>>),
     /// The constraints of a grant, if they [are copied](is_copied).
-    Terms(Box<Terms>),
+    Terms(Box<GrantConstraints>),
     Relationship(Relationship, bool),
     Lock(LockId, Option<Box<Lock>>),
     Deactivation(Object, Option<Box<Deactivation>>),
@@ -130,7 +130,7 @@ pub(super) fn is_followed(effect: &Effect) -> bool {
 
 /// Returns whether shards need the terms of a grant. A tag may name the default tenant of an API key, and a recovered root must know
 /// the session and the entitlement by which a grant can be revoked.
-pub fn is_copied(terms: &Terms) -> bool {
+pub fn is_copied(terms: &GrantConstraints) -> bool {
     !terms.tags.is_empty() || terms.session.is_some() || terms.entitlement.is_some()
 }
 

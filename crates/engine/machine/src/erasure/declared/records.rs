@@ -25,7 +25,7 @@ structs! {
     }
     model::Actor { caller, on_behalf_of, verified }
     model::Alert { rule, subject, with, times }
-    model::Alternative { approvals, denials, reviewers }
+    model::ApprovalRule { approvals, denials, reviewers }
     crate::Change {
         revision, tenant, actor, reason, at, salt as digest, metadata as claims, command, result, repeats, effects
     }

@@ -1,5 +1,5 @@
 use portcullis_model::{
-    AccessReview, AccessReviewId, AccessReviewState, Fate, Grant, GrantFilter, Reason, Revision, TenantId,
+    AccessReview, AccessReviewId, AccessReviewState, Grant, GrantFilter, Reason, ReviewOutcome, Revision, TenantId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -84,8 +84,8 @@ impl CompleteReview {
 
 fn complete<S: State>(context: &Context<'_, S>, mut review: AccessReview) -> Result<Decided<Box<AccessReview>>, Stop> {
     let revoked = match review.unanswered {
-        Fate::Keep => Vec::new(),
-        Fate::Revoke => revoke_unanswered(context, &review)?,
+        ReviewOutcome::Keep => Vec::new(),
+        ReviewOutcome::Revoke => revoke_unanswered(context, &review)?,
     };
     review.state = AccessReviewState::Completed { at: context.clock.reading, by: context.actor.clone() };
     review.modified = context.revision;

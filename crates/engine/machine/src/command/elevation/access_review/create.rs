@@ -1,8 +1,8 @@
 use std::collections::BTreeSet;
 
 use portcullis_model::{
-    AccessReview, AccessReviewId, AccessReviewState, Fate, Grant, GrantFilter, ReviewedGrant, Subject, TenantId,
-    Timestamp, limit,
+    AccessReview, AccessReviewId, AccessReviewState, Grant, GrantFilter, ReviewOutcome, ReviewedGrant, Subject,
+    TenantId, Timestamp, limit,
 };
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +22,7 @@ pub struct CreateReview {
     pub reviewers: BTreeSet<Subject>,
     pub due: Due,
     /// The outcome for grants that are undecided at the deadline.
-    pub unanswered: Fate,
+    pub unanswered: ReviewOutcome,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,8 +1,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{
-    AccessReview, AccessReviewId, Actor, Clock, Fate, Grant, GrantId, Object, ReviewDecision, ReviewedGrant, Subject,
-    TenantId, limit,
+    AccessReview, AccessReviewId, Actor, Clock, Grant, GrantId, Object, ReviewDecision, ReviewOutcome, ReviewedGrant,
+    Subject, TenantId, limit,
 };
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +20,7 @@ pub struct DecideReview {
     pub review: AccessReviewId,
     pub grants: BTreeSet<GrantId>,
     /// The outcome for these grants.
-    pub fate: Fate,
+    pub fate: ReviewOutcome,
 }
 
 struct Party {
@@ -32,8 +32,8 @@ struct Party {
 impl DecideReview {
     pub(in crate::command::elevation) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         match self.fate {
-            Fate::Keep => WriteSet::default(),
-            Fate::Revoke => {
+            ReviewOutcome::Keep => WriteSet::default(),
+            ReviewOutcome::Revoke => {
                 let touch = |id: &GrantId| Touch::Grant(tenant.clone(), id.clone());
                 WriteSet { may_add: Vec::new(), may_remove: self.grants.iter().map(touch).collect() }
             }
@@ -69,7 +69,7 @@ impl DecideReview {
             effects.push(effect(context, Put::ReviewedGrant(Box::new(ReviewedGrant { decision, ..item }))));
             live.push(grant);
         }
-        if self.fate == Fate::Revoke {
+        if self.fate == ReviewOutcome::Revoke {
             effects.extend(revoke(context, live).1);
         }
         review.modified = context.revision;
@@ -103,9 +103,11 @@ impl DecideReview {
             let grant = id.clone();
             let by = by.person().clone();
             match (fate, self.fate) {
-                (Fate::Keep, Fate::Revoke) => {}
-                (Fate::Keep, Fate::Keep) => return Err(refused(Refusal::CertifiedAlready { grant, by })),
-                (Fate::Revoke, _) => return Err(refused(Refusal::RevokedAlready { grant, by })),
+                (ReviewOutcome::Keep, ReviewOutcome::Revoke) => {}
+                (ReviewOutcome::Keep, ReviewOutcome::Keep) => {
+                    return Err(refused(Refusal::CertifiedAlready { grant, by }));
+                }
+                (ReviewOutcome::Revoke, _) => return Err(refused(Refusal::RevokedAlready { grant, by })),
             }
         }
         let grant = state.grant(tenant, id)?.ok_or_else(missing)?;
@@ -118,13 +120,13 @@ impl DecideReview {
 }
 
 /// Counts a decision. An import at version 9 may have left counts that are too low, which release builds of that version wrapped.
-fn recount(version: u32, review: &mut AccessReview, was_kept: bool, fate: Fate) {
+fn recount(version: u32, review: &mut AccessReview, was_kept: bool, fate: ReviewOutcome) {
     let add =
         if version < old_rules::CONSISTENT_IMPORTS { u32::wrapping_add_signed } else { u32::saturating_add_signed };
     review.kept = add(review.kept, -i32::from(was_kept));
     match fate {
-        Fate::Keep => review.kept = add(review.kept, 1),
-        Fate::Revoke => review.revoked = add(review.revoked, 1),
+        ReviewOutcome::Keep => review.kept = add(review.kept, 1),
+        ReviewOutcome::Revoke => review.revoked = add(review.revoked, 1),
     }
 }
 

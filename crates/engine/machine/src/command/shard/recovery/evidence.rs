@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_model::{GroupId, Revision, TenantId, Token};
+use portcullis_model::{ConsistencyToken, GroupId, Revision, TenantId};
 use serde::{Deserialize, Serialize};
 
 use super::Ownership;
@@ -200,8 +200,8 @@ impl Report {
 
 impl Recoveries {
     /// Returns the gap that may contain the write of a token. `arrival` is the tenant's in the shard that asks.
-    pub fn losing(&self, tenant: &TenantId, token: Token, arrival: Option<Arrival>) -> Option<Gap> {
-        let Token { group: shard, revision } = token;
+    pub fn losing(&self, tenant: &TenantId, token: ConsistencyToken, arrival: Option<Arrival>) -> Option<Gap> {
+        let ConsistencyToken { group: shard, revision } = token;
         let rolled_back = self.rollbacks.get(tenant).and_then(|rollback| rollback.lost_upto.get(&shard));
         if let Some(upto) = rolled_back.filter(|upto| revision <= **upto) {
             return Some(Gap { shard, after: Revision::default(), before: Revision(upto.0.saturating_add(1)) });

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use portcullis_model::{GroupId, NodeId, Revision, Tenant, TenantId, Trust};
+use portcullis_model::{GroupId, NodeId, Revision, Tenant, TenantId, TrustBundle};
 use serde::{Deserialize, Serialize};
 
 use super::{Recoveries, register};
@@ -29,7 +29,7 @@ pub enum Reconcile {
         retired: Vec<NodeId>,
         version: u32,
     },
-    Authorities(Trust),
+    Authorities(TrustBundle),
     /// This and the next two are the parts of a [`Decision`] under cluster version 10.
     Rights {
         head: Revision,
