@@ -128,6 +128,11 @@ func offboard(keepLinks bool) func(context.Context, *Client) error {
 	}
 }
 
+func reportHeldBack(ctx context.Context, client *Client) error {
+	_, err := pb.NewReportsClient(client).ReportAccess(ctx, &pb.ReportAccessRequest{IncludeHeldBack: true})
+	return err
+}
+
 // old answers as a node of 0.6.0 does, which serves no strict path.
 func old(stream grpc.ServerStream) error {
 	if method, _ := grpc.MethodFromServerStream(stream); strings.HasSuffix(method, ".strict") {
@@ -188,6 +193,7 @@ func TestAttempts(t *testing.T) {
 		{"an unkeyed write is not repeated", createKey, []script{nil, noLeader, lost, done}, "23", 0, 0, ErrOutcomeUnknown, reasonOutcomeUnknown},
 		{"an old node gets the fields that it knows", offboard(false), []script{old}, "1", 0, 0, nil, ""},
 		{"an old node refuses a recent field", offboard(true), []script{old, done}, "1", 0, 0, ErrRefused, reasonNodeTooOld},
+		{"also that of a stream", reportHeldBack, []script{old}, "1", 0, 0, ErrRefused, reasonNodeTooOld},
 		{"its refusal settles no earlier attempt", offboard(true), []script{lost, old}, "12", 0, 0, ErrOutcomeUnknown, reasonOutcomeUnknown},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -25,6 +25,8 @@ from portcullis_client.v1 import (
     lookups_pb2,
     offboarding_pb2,
     offboarding_pb2_grpc,
+    reports_pb2,
+    reports_pb2_grpc,
     watch_pb2,
 )
 
@@ -61,6 +63,16 @@ def test_an_old_node_refuses_a_field_that_it_would_ignore(connect, fake_node):
     assert (raised.value.reason, calls) == ("NODE_TOO_OLD", [])
     stub.OffboardSubject(offboarding_pb2.OffboardSubjectRequest())
     assert len(calls) == 1
+
+
+def test_an_old_node_refuses_such_a_field_of_a_stream(connect, fake_node):
+    def report(*_):
+        yield b""
+
+    stub = connect(fake_node("Reports", ReportAccess=report)).stub(reports_pb2_grpc.ReportsStub)
+    assert len(list(stub.ReportAccess(reports_pb2.ReportAccessRequest()))) == 1
+    with pytest.raises(RefusedError, match="include_held_back`: upgrade all nodes first"):
+        list(stub.ReportAccess(reports_pb2.ReportAccessRequest(include_held_back=True)))
 
 
 def test_a_write_without_a_key_is_not_repeated(connect, fake_node, dead_endpoint):

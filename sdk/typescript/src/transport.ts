@@ -18,7 +18,15 @@ import { type Attempt, type Policy, withFailover } from "./failover.js";
 import { changedNothing, failureOf, isMismatch, isResumable, isRetryable, requireSmall } from "./failure.js";
 import { type WriteOptions, WriteOptionsSchema } from "./gen/portcullis/v1/common_pb.js";
 import { Credentials } from "./gen/portcullis/v1/credentials_pb.js";
-import { isDecision, isRemoval, isRepeatableWrite, isWatch, isWrite, takesGeneratedKey, takesTenant } from "./methods.js";
+import {
+  isDecision,
+  isRemoval,
+  isRepeatableWrite,
+  isWatch,
+  isWrite,
+  takesGeneratedKey,
+  takesTenant,
+} from "./methods.js";
 import { credential, duration, type Settings } from "./options.js";
 import { Stream } from "./stream.js";
 import { Target } from "./strict.js";

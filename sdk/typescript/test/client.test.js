@@ -231,7 +231,9 @@ test("an empty option and an undefined scope are refused", async (t) => {
   for (const options of [{ id: "" }, { session: "" }]) {
     await assert.rejects(client.grant("user:a", "reader", "document:a", options), { kind: "usage" });
   }
-  await assert.rejects(all(client.lookupResources("user:a", "view", "document", { within: undefined })), { kind: "usage" });
+  await assert.rejects(all(client.lookupResources("user:a", "view", "document", { within: undefined })), {
+    kind: "usage",
+  });
 });
 
 test("pages span messages, and have every result once", async (t) => {

@@ -9,6 +9,7 @@ import { Credentials } from "Portcullis-SDK/v1/credentials";
 import { Grants } from "Portcullis-SDK/v1/grants";
 import { Lookups } from "Portcullis-SDK/v1/lookups";
 import { Offboarding } from "Portcullis-SDK/v1/offboarding";
+import { Reports } from "Portcullis-SDK/v1/reports";
 import { Watch } from "Portcullis-SDK/v1/watch";
 import { all, clientFor, fakeNode, never } from "./fixtures.js";
 
@@ -42,6 +43,7 @@ test("an old node refuses a field that it would ignore", async (t) => {
   await assert.rejects(client.stub(Offboarding).offboardSubject({ keepLinks: true }), refusal);
   await client.stub(Offboarding).offboardSubject({ keepLinks: false });
   assert.equal(offboard.mock.callCount(), 1);
+  await assert.rejects(all(client.stub(Reports).reportAccess({ includeHeldBack: true })), { reason: "NODE_TOO_OLD" });
 });
 
 test("a check is hedged long before its attempt would time out", { timeout: 60_000 }, async (t) => {

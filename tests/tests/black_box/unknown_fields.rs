@@ -1,10 +1,19 @@
 //! A node refuses a native request with a field that it does not know. The other APIs ignore such a field.
+//! A client makes the nodes of 0.6.0, which ignore it too, refuse the request.
+
+use std::convert::Infallible;
+use std::future::{Ready, ready};
+use std::task::{Context, Poll};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use portcullis_client::{Client, v1};
+use portcullis_client::{Client, Options, v1};
 use portcullis_tests::Cluster;
 use portcullis_wire::{Message, rpc};
+use tonic::body::Body;
 use tonic::client::Grpc;
+use tonic::codegen::{Service, http};
+use tonic::transport::Server;
+use tonic::transport::server::TcpIncoming;
 use tonic::{Code, Request, Status};
 
 use crate::checks::{make_viewer, may_view, views};
@@ -84,4 +93,41 @@ async fn the_other_apis_ignore_an_unknown_field() -> anyhow::Result<()> {
         assert_eq!(answer(UNKNOWN).await, answer(b"").await, "{path}");
     }
     cluster.finish()
+}
+
+/// Routes calls as 0.6.0 does. A call that reaches a method fails with the message `reached`.
+#[derive(Clone)]
+struct OldNode;
+
+impl Service<http::Request<Body>> for OldNode {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = Ready<Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let is_method = rpc::PORTCULLIS_V1.contains(&request.uri().path());
+        ready(Ok(if is_method { Status::aborted("reached") } else { Status::unimplemented("") }.into_http()))
+    }
+}
+
+#[tokio::test]
+async fn a_recent_field_reaches_no_method_of_an_old_node() -> anyhow::Result<()> {
+    let incoming = TcpIncoming::bind("127.0.0.1:0".parse()?)?;
+    let client = Client::new(Options::new([incoming.local_addr()?.to_string()]))?;
+    tokio::spawn(Server::builder().serve_with_incoming(OldNode, incoming));
+    let errors = async |is_set| {
+        let write = v1::OffboardSubjectRequest { keep_links: is_set, ..Default::default() };
+        let stream = v1::ReportAccessRequest { include_held_back: is_set, ..Default::default() };
+        [client.offboard_subject(write).await.unwrap_err(), client.report_access(stream).await.map(drop).unwrap_err()]
+    };
+    assert_eq!(errors(false).await.map(|error| error.to_string()), ["reached"; 2]);
+    for (error, field) in errors(true).await.iter().zip(["keep_links", "include_held_back"]) {
+        assert_eq!(error.reason(), "NODE_TOO_OLD");
+        assert!(error.to_string().ends_with(&format!("{field}`: upgrade all nodes first")), "{error}");
+    }
+    Ok(())
 }

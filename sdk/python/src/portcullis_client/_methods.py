@@ -68,7 +68,8 @@ def method_at(path: str) -> Method:
     has_options = options is not None and options.name == "WriteOptions"
     declared = descriptor.GetOptions().Extensions
     method_class = declared[options_pb2.method_class]
-    is_read, is_removal = method_class == options_pb2.METHOD_CLASS_READ, method_class == options_pb2.METHOD_CLASS_REMOVAL
+    is_read = method_class == options_pb2.METHOD_CLASS_READ
+    is_removal = method_class == options_pb2.METHOD_CLASS_REMOVAL
     is_repeatable_write = is_removal or method_class == options_pb2.METHOD_CLASS_REPEATABLE_WRITE
     return Method(
         path=path,
