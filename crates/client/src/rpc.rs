@@ -42,7 +42,7 @@ impl Retry {
             MethodClass::Read => Self::Plain,
             MethodClass::RepeatableWrite => Self::Write,
             MethodClass::Removal => Self::Removal,
-            _ => Self::Once,
+            MethodClass::UnrepeatableWrite | MethodClass::Unspecified => Self::Once,
         }
     }
 }
