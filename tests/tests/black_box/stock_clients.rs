@@ -180,13 +180,15 @@ async fn a_list_refuses_the_page_token_of_another() -> anyhow::Result<()> {
     }
     assert!(refused >= 12, "only {refused} lists were tried");
 
-    // Another tenant refuses the token too, but not the bare position that the first release issued.
+    // Another tenant refuses the token too, and no list takes a bare position.
     let roles = |tenant: &str, token: &str| {
         client.list_roles(v1::ListRolesRequest { tenant: tenant.into(), page_token: token.into(), ..<_>::default() })
     };
     let error = roles("system", &page_token).await.unwrap_err().to_string();
     assert!(error.contains("with the same tenant and filter"), "{error}");
-    assert_eq!(roles("", page_token.rsplit(':').next().unwrap_or_default()).await?.roles[0].id, "b");
+    assert_eq!(roles("", &page_token).await?.roles[0].id, "b");
+    let error = roles("", page_token.rsplit(':').next().unwrap_or_default()).await.unwrap_err().to_string();
+    assert!(error.contains("not a page token of this list"), "{error}");
 
     for id in ["g1", "g2"] {
         let grant = v1::CreateGrantRequest { id: id.into(), role: "a".into(), ..may_view("alice", "plan") };

@@ -273,15 +273,36 @@ async fn repeat(client: &Client, call: &RecordedCall) -> anyhow::Result<()> {
         }
         "Grants/ListGrants" => {
             let ids = |page: v1::ListGrantsResponse| page.grants.into_iter().map(|grant| grant.id).collect();
-            (ids(client.list_grants(decode(request)?).await?), ids(decode(response)?))
+            let request: v1::ListGrantsRequest = decode(request)?;
+            if is_bare(&request.page_token) {
+                return refuses_token(client.list_grants(request).await.map(drop));
+            }
+            (ids(client.list_grants(request).await?), ids(decode(response)?))
         }
         "Relationships/ReadRelationships" => {
             let old: v1::ReadRelationshipsResponse = decode(response)?;
-            (client.read_relationships(decode(request)?).await?.relationships, old.relationships)
+            let request: v1::ReadRelationshipsRequest = decode(request)?;
+            if is_bare(&request.page_token) {
+                return refuses_token(client.read_relationships(request).await.map(drop));
+            }
+            (client.read_relationships(request).await?.relationships, old.relationships)
         }
         _ => bail!("the recorder makes a call that this test does not know"),
     };
     ensure!(!old.is_empty() && new == old, "it gave {old:?}; now {new:?}");
+    Ok(())
+}
+
+/// Returns whether a page token names no list, like those of 0.1.0.
+fn is_bare(page_token: &str) -> bool {
+    !page_token.is_empty() && !page_token.contains(':')
+}
+
+fn refuses_token(answer: Result<(), portcullis_client::Error>) -> anyhow::Result<()> {
+    ensure!(
+        answer.as_ref().is_err_and(|error| error.to_string().contains("unchanged")),
+        "a bare token gave {answer:?}"
+    );
     Ok(())
 }
 
