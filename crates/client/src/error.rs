@@ -27,11 +27,6 @@ pub enum Kind {
     Internal,
 }
 
-impl Kind {
-    /// The standard name of [`Kind::TooMuch`].
-    pub const RESOURCE_EXHAUSTED: Self = Self::TooMuch;
-}
-
 /// The reason a call failed.
 ///
 /// The upper-case names here and on each method are values of [`Error::reason`]. `docs/reference/errors.md` lists all

@@ -16,7 +16,7 @@ pub const REASON_BYTES_MAX: usize = 4 * 1_024;
 pub const CONTEXT_BYTES_MAX: usize = 64 * 1_024;
 /// Maximum length of an idempotency key, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
-/// Maximum number of items in one write. From cluster version 12, only [`MESSAGE_BYTES_MAX`] limits `WriteRelationships`.
+/// Maximum number of items in one write. Only [`MESSAGE_BYTES_MAX`] limits `WriteRelationships`.
 pub const UPDATES_MAX: usize = 1_000;
 /// Maximum number of guards of one write.
 pub const GUARDS_MAX: usize = 16;

@@ -273,15 +273,10 @@ name! {
 
 impl ObjectKey {
     /// Creates a pseudonym, which replaces a subject's ID in the audit log and in retained history.
-    pub fn stand_in(bytes: &[u8; STAND_IN_BYTES]) -> Self {
+    pub fn pseudonym(bytes: &[u8; STAND_IN_BYTES]) -> Self {
         let digits =
             bytes.iter().flat_map(|byte| [byte >> 4, byte & 0xf]).map(|digit| char::from(HEX[usize::from(digit)]));
         Self(std::iter::once('~').chain(digits).collect::<String>().into())
-    }
-
-    /// The standard name of [`ObjectKey::stand_in`].
-    pub fn pseudonym(bytes: &[u8; STAND_IN_BYTES]) -> Self {
-        Self::stand_in(bytes)
     }
 
     /// Returns whether this ID is a pseudonym.

@@ -54,7 +54,7 @@ impl Erasure {
 
     /// Creates an erasure for text that is only shown. Its pseudonym is all zeros.
     pub fn masking(subject: Object) -> Self {
-        let stand_in = Object { key: ObjectKey::stand_in(&[0; 20]), ..subject.clone() };
+        let stand_in = Object { key: ObjectKey::pseudonym(&[0; 20]), ..subject.clone() };
         Self::new(subject, stand_in, VERSION_SUPPORTED)
     }
 
@@ -218,7 +218,7 @@ mod tests {
 
     fn erasure(subject: &str) -> Erasure {
         let subject: Object = subject.parse().unwrap();
-        let stand_in = Object { key: ObjectKey::stand_in(&[0xab; 20]), ..subject.clone() };
+        let stand_in = Object { key: ObjectKey::pseudonym(&[0xab; 20]), ..subject.clone() };
         Erasure::new(subject, stand_in, crate::VERSION_SUPPORTED)
     }
 

@@ -43,8 +43,8 @@ impl<'a> UpdatePlan<'a> {
         let batch = Limit { updates: limit::UPDATES_MAX, bytes };
         let mut writes = batch.split(&updates, 0..updates.len());
         if writes.len() > 1 {
-            let (impacts, updates_max) = classify(client, &updates).await?;
-            writes = order(&updates, &impacts, Limit { updates: updates_max, bytes }, batch)?;
+            let impacts = classify(client, &updates).await?;
+            writes = order(&updates, &impacts, Limit { updates: usize::MAX, bytes }, batch)?;
         }
         Ok(Self { client, options, updates, writes, batch })
     }
@@ -191,8 +191,8 @@ pub(super) fn select(updates: &[Update], positions: &[usize]) -> Vec<Update> {
 
 /// Returns the steps of the safe order, even if all updates would fit in one write.
 pub(super) async fn steps_apart(client: &Client, updates: &[Update]) -> anyhow::Result<Vec<Step>> {
-    let (impacts, updates_max) = classify(client, updates).await?;
-    Ok(steps(updates, &impacts, None, Limit { updates: updates_max, ..BATCH }))
+    let impacts = classify(client, updates).await?;
+    Ok(steps(updates, &impacts, None, Limit { updates: usize::MAX, ..BATCH }))
 }
 
 /// Returns the positions of the updates in each write. A write exceeds `batch` only to be atomic, because it delays others.

@@ -201,7 +201,8 @@ mod tests {
                 "m" | "n" => Ok(member(&word[..1])),
                 _ => Err(anyhow!("down")),
             };
-            let status = stage.map(|stage| Status { process: word[1..2].parse().unwrap(), stage, report: None });
+            let status =
+                stage.map(|stage| Status { process: word[1..2].parse().unwrap(), stage, report: <_>::default() });
             (SocketAddr::new(ip.parse().unwrap(), port), status)
         };
         let names = text.split('|').map(|name| ("name".to_owned(), name.split_whitespace().map(&mut reply).collect()));

@@ -41,9 +41,7 @@ pub(super) struct Status {
     /// A random number that identifies the process.
     pub process: u128,
     pub stage: Stage,
-    /// Absent in the reply of release 0.2.0.
-    #[serde(default)]
-    pub report: Option<Report>,
+    pub report: Report,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -181,7 +179,7 @@ impl Responder {
     async fn answer(&self, request: &[u8]) -> anyhow::Result<Reply> {
         let Request::Join { attempt, certificate_request, peer, command_version } = serde_json::from_slice(request)?
         else {
-            let report = Some(self.report.borrow().clone());
+            let report = self.report.borrow().clone();
             return Ok(Reply::Status(Status { process: self.process, stage: self.stage(), report }));
         };
         let deadline = Instant::now() + ADMIT_TIMEOUT;

@@ -47,11 +47,11 @@ pub(crate) struct Report {
     pub is_chosen: bool,
 }
 
-/// A node that has answered. One of release 0.2.0 has no report.
+/// A node that has answered.
 pub(crate) struct Member {
     pub cluster: String,
     pub node: u64,
-    pub report: Option<Report>,
+    pub report: Report,
 }
 
 /// What a node knows when it decides.
@@ -133,11 +133,11 @@ impl ServingState {
 
 impl Member {
     fn serving_state(&self) -> Option<&ServingState> {
-        self.report.as_ref()?.serving_state.as_ref()
+        self.report.serving_state.as_ref()
     }
 
     fn predecessors(&self) -> &[String] {
-        self.report.as_ref().map_or(&[], |report| &report.predecessors)
+        &self.report.predecessors
     }
 
     pub(crate) fn is_superseded(&self) -> bool {
@@ -149,7 +149,7 @@ impl Situation<'_> {
     /// Whether a node of another cluster may be about to supersede this one, or may have done so before its restart.
     pub(crate) fn is_undecided(&self) -> bool {
         self.others().any(|other| match other.serving_state() {
-            None => other.report.is_some(),
+            None => true,
             Some(serving_state) => *serving_state == ServingState::Restored && self.is_successor(other),
         })
     }
@@ -178,13 +178,13 @@ impl Situation<'_> {
 
     fn is_rival(&self, other: &Member, has_served: bool) -> bool {
         // Choosing two restores chooses neither. A predecessor's choice is from an earlier recovery.
-        let is_chosen_too = other.report.as_ref().is_some_and(|report| report.is_chosen);
+        let is_chosen_too = other.report.is_chosen;
         if self.is_chosen && (!is_chosen_too || self.predecessors.contains(&other.cluster)) {
             return false;
         }
         if self.predecessors.contains(&other.cluster) {
             let nodes = || self.others().filter(|member| member.cluster == other.cluster);
-            let voters = nodes().filter_map(|member| member.report.as_ref()?.voters).min().unwrap_or(self.expected);
+            let voters = nodes().filter_map(|member| member.report.voters).min().unwrap_or(self.expected);
             return !has_served && nodes().map(|member| member.node).collect::<BTreeSet<_>>().len() > voters / 2;
         }
         let is_sibling = other.predecessors().iter().any(|earlier| self.predecessors.contains(earlier));
@@ -218,7 +218,7 @@ mod tests {
                 voters: None,
                 is_chosen: word.ends_with('!'),
             };
-            Member { cluster: word[..1].to_owned(), node, report: (!word.ends_with("old")).then_some(report) }
+            Member { cluster: word[..1].to_owned(), node, report }
         };
         let members: Vec<Member> = peers.split(' ').filter(|word| word.len() > 1).zip(1..).map(member).collect();
         let situation = Situation {
@@ -243,7 +243,7 @@ mod tests {
             ("bR", "e e", 'S'),
             ("bR", "aS -", 'S'),
             ("bR", "aS aS", 'H'),
-            ("bR", "aold a?", 'H'),
+            ("bR", "a? a?", 'H'),
             ("bR", "aX aX", 'S'),
             ("bR", "cR e", 'H'),
             ("bR", "xS e", 'H'),

@@ -61,7 +61,7 @@ impl Session<'_> {
         if relies_on_schema && self.refresh_relations().await? {
             return Ok(true);
         }
-        let updates_max = self.classify_and_announce(&mut plan.changes).await?;
+        self.classify_and_announce(&mut plan.changes).await?;
         let narrowed = self.narrow_links(&mut plan.changes).await?;
         if narrowed == Narrowed::Outdated {
             return Ok(true);
@@ -80,7 +80,7 @@ impl Session<'_> {
                 change.update.take_if(|update| !matches!(update, Update::Delete(_)));
             }
         }
-        let middle = Limit { updates: updates_max, ..self.step() };
+        let middle = Limit { updates: usize::MAX, ..self.step() };
         let all_at_once = Some(if self.sync.step.is_some() { self.step() } else { middle });
         let situation =
             Situation { unread, needs_repair: batch.needs_repair, may_split: batch.may_split, all_at_once, middle };
@@ -163,8 +163,7 @@ impl Session<'_> {
         Ok(is_possible.then_some(update))
     }
 
-    /// Returns the most updates that the cluster takes in one write.
-    async fn classify_and_announce(&mut self, changes: &mut [Change]) -> anyhow::Result<usize> {
+    async fn classify_and_announce(&mut self, changes: &mut [Change]) -> anyhow::Result<()> {
         let updates: Vec<Update> = changes.iter().filter_map(|change| change.update.clone()).collect();
         let sync = self.sync;
         let announcement = self.update_sql("writer = holder, writer_step = step");
@@ -172,11 +171,10 @@ impl Session<'_> {
         announced?;
         self.state.writer = Some(self.state.holder.clone());
         self.state.writer_step = self.state.step;
-        let (impacts, updates_max) = classified?;
-        for (change, impact) in changes.iter_mut().filter(|change| change.update.is_some()).zip(impacts) {
+        for (change, impact) in changes.iter_mut().filter(|change| change.update.is_some()).zip(classified?) {
             change.impact = impact;
         }
-        Ok(updates_max)
+        Ok(())
     }
 
     /// Suppresses the rows that would give a deactivated subject access.

@@ -70,7 +70,7 @@ impl Session<'_> {
         let links: Vec<Relationship> = rows.iter().map(|(update, _)| update.relationship().clone()).collect();
         let targets = self.targets_through(locks, links.clone()).await?;
         let deletions: Vec<Update> = links.into_iter().take(targets.len()).map(Update::Delete).collect();
-        let (of_deletions, _) = classify(&self.sync.client, &deletions).await?;
+        let of_deletions = classify(&self.sync.client, &deletions).await?;
         let is_whole = targets.len() == rows.len();
         let mut is_outdated = false;
         for (((update, impact), targets), of_deletion) in rows.into_iter().zip(targets).zip(of_deletions) {

@@ -25,10 +25,9 @@ pub struct Limit {
     pub bytes: usize,
 }
 
-/// Returns the impact of each update, and the most updates that the cluster takes in one write.
-pub async fn classify(client: &Client, updates: &[Update]) -> Result<(Vec<Impact>, usize), portcullis_client::Error> {
+/// Returns the impact of each update.
+pub async fn classify(client: &Client, updates: &[Update]) -> Result<Vec<Impact>, portcullis_client::Error> {
     let mut impacts = Vec::new();
-    let mut updates_max = usize::MAX;
     for batch in BATCH.split(updates, 0..updates.len()) {
         let given = batch.iter().map(|at| wire_update(&updates[*at])).collect();
         let answer =
@@ -39,11 +38,8 @@ pub async fn classify(client: &Client, updates: &[Update]) -> Result<(Vec<Impact
             Some(Ok(v1::Impact::Takes)) => Impact::Takes,
             Some(Ok(v1::Impact::Both | v1::Impact::Unspecified) | Err(_)) | None => Impact::Both,
         }));
-        if answer.updates_max > 0 {
-            updates_max = usize::try_from(answer.updates_max).unwrap_or(usize::MAX);
-        }
     }
-    Ok((impacts, updates_max))
+    Ok(impacts)
 }
 
 pub fn lacks_room(error: &portcullis_client::Error) -> bool {

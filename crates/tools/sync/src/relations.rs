@@ -87,7 +87,7 @@ impl Relations {
             let may_ban = new.contains(&relation) || relations.schema().is_model();
             relations.impacts.insert(relation, if may_ban { Impact::Both } else { Impact::Gives });
         }
-        for (probe, impact) in probes.iter().zip(classify(client, &probes).await?.0) {
+        for (probe, impact) in probes.iter().zip(classify(client, &probes).await?) {
             relations.impacts.insert(probe.relationship().into(), impact);
         }
         Ok(relations)

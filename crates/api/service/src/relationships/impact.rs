@@ -34,6 +34,6 @@ impl Service {
             Impact::Takes => v1::Impact::Takes,
             Impact::Both => v1::Impact::Both,
         });
-        Ok(v1::ClassifyUpdatesResponse { impacts: impacts.map(i32::from).collect(), position, updates_max: 0 })
+        Ok(v1::ClassifyUpdatesResponse { impacts: impacts.map(i32::from).collect(), position })
     }
 }

@@ -174,7 +174,7 @@ impl Reads {
     fn erasure(&self, subject: &Object) -> Result<Erasure, StoreError> {
         let salt = self.get(&SALT, Global, subject)?;
         let commitment = salt.map(|salt| portcullis_audit::commit(&salt, &subject.to_string()));
-        let key = ObjectKey::stand_in(&commitment.unwrap_or_default());
+        let key = ObjectKey::pseudonym(&commitment.unwrap_or_default());
         self.erasure_with(subject, Object { object_type: subject.object_type.clone(), key })
     }
 

@@ -205,8 +205,7 @@ async fn same_access(client: &Client, row: &Row) -> anyhow::Result<Vec<v1::Grant
 }
 
 async fn create(client: &Client, row: &Row, write: &Write) -> anyhow::Result<Action> {
-    // Before cluster version 13, a duration would count from now if the start has passed.
-    let until = match fixed_end(row).map(Deadline::At).or(row.end) {
+    let until = match row.end {
         Some(Deadline::At(end)) => Some(Until::End(wire_timestamp(end))),
         Some(Deadline::After(duration)) => Some(Until::Duration(wire_duration(duration)?)),
         None => None,

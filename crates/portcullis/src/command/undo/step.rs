@@ -121,7 +121,7 @@ impl fmt::Display for Step {
 /// Returns what each step may do to access.
 pub(super) async fn impacts(client: &Client, steps: &[&Step]) -> anyhow::Result<Vec<Impact>> {
     let updates: Vec<Update> = steps.iter().filter_map(|step| step.update().cloned()).collect();
-    let mut of_updates = portcullis_sync::order::classify(client, &updates).await?.0.into_iter();
+    let mut of_updates = portcullis_sync::order::classify(client, &updates).await?.into_iter();
     let impacts = steps.iter().map(|step| match step {
         Step::Update(_) => of_updates.next().unwrap_or(Impact::Both),
         Step::Revoke(_) => Impact::Takes,

@@ -104,7 +104,7 @@ impl Batch<'_> {
         let known = stored.as_ref().map(|stored| decode::<Salt>(key.as_bytes(), stored)).transpose()?;
         let salt = known.unwrap_or_else(|| salt(drawn, &name));
         let stand_in =
-            Object { object_type: object.object_type.clone(), key: ObjectKey::stand_in(&commit(&salt, &name)) };
+            Object { object_type: object.object_type.clone(), key: ObjectKey::pseudonym(&commit(&salt, &name)) };
         if let Some(stored) = stored {
             self.note_salt_use(key, &stored)?;
         } else {
