@@ -1,6 +1,8 @@
 //! Generates the messages and services from `proto/` without protoc. Also generates the services of `authzed.api.v1`
 //! from `descriptors/`. Their messages come from a crate that has neither services nor descriptors.
 
+#[path = "build/lists.rs"]
+mod lists;
 #[path = "build/native.rs"]
 mod native;
 
@@ -31,6 +33,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     fs::write(out, compiler.encode_file_descriptor_set())?;
     let mut methods = typed_methods(&descriptors, native::PACKAGE, "crate::v1")?;
     methods += &native::requests(&compiler.descriptor_pool())?;
+    methods += &lists::macros(&compiler.descriptor_pool())?;
     let mut config = tonic_prost_build::Config::new();
     config.enable_type_names();
     // These variants are much larger than the others.

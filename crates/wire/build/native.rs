@@ -115,7 +115,7 @@ fn collect(message: &MessageDescriptor, found: &mut BTreeMap<String, MessageDesc
     }
 }
 
-fn option(options: &DynamicMessage, name: &str) -> Option<Value> {
+pub(crate) fn option(options: &DynamicMessage, name: &str) -> Option<Value> {
     let found = options.extensions().find(|(extension, _)| extension.full_name() == format!("{PACKAGE}.{name}"));
     found.map(|(_, value)| value.clone())
 }
