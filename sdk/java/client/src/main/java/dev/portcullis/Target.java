@@ -29,7 +29,8 @@ record Target<Q, R>(MethodDescriptor<Q, R> method, Optional<String> recentField)
     if (field.isEmpty()) {
       return new Target<>(method, field);
     }
-    return new Target<>(method.toBuilder().setFullMethodName(method.getFullMethodName() + STRICT_SUFFIX).build(), field);
+    String path = method.getFullMethodName() + STRICT_SUFFIX;
+    return new Target<>(method.toBuilder().setFullMethodName(path).build(), field);
   }
 
   /** Returns the error of an attempt. */

@@ -60,7 +60,8 @@ class StubsTest {
         })
         .addService(new OffboardingGrpc.OffboardingImplBase() {
           @Override
-          public void offboardSubject(OffboardSubjectRequest request, StreamObserver<OffboardSubjectResponse> responses) {
+          public void offboardSubject(OffboardSubjectRequest request,
+              StreamObserver<OffboardSubjectResponse> responses) {
             responses.onNext(OffboardSubjectResponse.getDefaultInstance());
             responses.onCompleted();
           }
