@@ -39,30 +39,43 @@ const (
 // Manages access requests: requests for a role, and their review.
 type AccessRequestsClient interface {
 	// Requests a role under an entitlement. If no approval is required, the grant is created in the same commit.
+	// Errors: `ENTITLEMENT_NOT_FOUND`, `REQUEST_EXISTS`, `LOCKED`, or the rule of the entitlement that is not met, such
+	// as `NOT_ENTITLED`, `SCOPE_TOO_WIDE`, `DURATION_OUT_OF_RANGE` or `REASON_REQUIRED`.
 	CreateAccessRequest(ctx context.Context, in *CreateAccessRequestRequest, opts ...grpc.CallOption) (*CreateAccessRequestResponse, error)
 	// Returns an access request. Callers without the `read` permission can get only the requests that they made,
 	// benefit from, have reviewed or are asked to review.
+	// Errors: `REQUEST_NOT_FOUND` if the request does not exist, or the caller may not see it.
 	GetAccessRequest(ctx context.Context, in *GetAccessRequestRequest, opts ...grpc.CallOption) (*GetAccessRequestResponse, error)
 	// Lists access requests. Callers without the `read` permission see only their own requests.
 	ListAccessRequests(ctx context.Context, in *ListAccessRequestsRequest, opts ...grpc.CallOption) (*ListAccessRequestsResponse, error)
 	// Approves or denies an access request. The final approval creates the grant in the same commit. An approval covers the
 	// permissions that the role has when it is applied, so prefer `ApproveAccessRequest`.
+	// Errors: `REQUEST_NOT_FOUND`; `REQUEST_CLOSED`, `REQUEST_EXPIRED` or `ENTITLEMENT_CHANGED` if it is too late;
+	// `NOT_REVIEWER`, `OWN_REQUEST`, `REVIEWED_ALREADY` or `LOCKED` if the caller may not review it.
 	ReviewAccessRequest(ctx context.Context, in *ReviewAccessRequestRequest, opts ...grpc.CallOption) (*ReviewAccessRequestResponse, error)
 	// Takes back the caller's review of an access request that is still open.
+	// Errors: `REQUEST_NOT_FOUND`, `REQUEST_CLOSED`, `LOCKED`, or `NOT_REVIEWED` if the caller has no review of it.
 	RetractReview(ctx context.Context, in *RetractReviewRequest, opts ...grpc.CallOption) (*RetractReviewResponse, error)
 	// Withdraws one of the caller's own access requests.
+	// Errors: `REQUEST_NOT_FOUND`, `REQUEST_CLOSED`, or `NOT_REQUESTER` if the caller is neither its requester nor its
+	// recipient.
 	WithdrawAccessRequest(ctx context.Context, in *WithdrawAccessRequestRequest, opts ...grpc.CallOption) (*WithdrawAccessRequestResponse, error)
 	// Cancels an access request, regardless of who made it.
+	// Errors: `REQUEST_NOT_FOUND`, or `REQUEST_CLOSED` if it is no longer pending.
 	CancelAccessRequest(ctx context.Context, in *CancelAccessRequestRequest, opts ...grpc.CallOption) (*CancelAccessRequestResponse, error)
 	// Like `CreateAccessRequest` for the caller, but the grant lapses without keep-alives even if the entitlement requires
-	// none. Needs cluster version 9.
+	// none.
+	// Errors: those of `CreateAccessRequest`.
 	CreateAccessRequestWithKeepAlive(ctx context.Context, in *CreateAccessRequestWithKeepAliveRequest, opts ...grpc.CallOption) (*CreateAccessRequestResponse, error)
 	// Like `GetAccessRequest`, and also says why the request cannot be approved.
+	// Errors: those of `GetAccessRequest`.
 	GetApprovalStatus(ctx context.Context, in *GetAccessRequestRequest, opts ...grpc.CallOption) (*GetApprovalStatusResponse, error)
 	// Like `ListAccessRequests`, and also says why each request cannot be approved.
 	ListApprovalStatuses(ctx context.Context, in *ListAccessRequestsRequest, opts ...grpc.CallOption) (*ListApprovalStatusesResponse, error)
 	// Approves an access request for the permissions that the approver was shown. Fails with `PERMISSIONS_CHANGED` if the
 	// role has others now.
+	// Errors: `PERMISSIONS_CHANGED` if the role has other permissions now, and those of `ReviewAccessRequest`. A duration
+	// that is longer than the request's is invalid.
 	ApproveAccessRequest(ctx context.Context, in *ApproveAccessRequestRequest, opts ...grpc.CallOption) (*ReviewAccessRequestResponse, error)
 }
 
@@ -191,30 +204,43 @@ func (c *accessRequestsClient) ApproveAccessRequest(ctx context.Context, in *App
 // Manages access requests: requests for a role, and their review.
 type AccessRequestsServer interface {
 	// Requests a role under an entitlement. If no approval is required, the grant is created in the same commit.
+	// Errors: `ENTITLEMENT_NOT_FOUND`, `REQUEST_EXISTS`, `LOCKED`, or the rule of the entitlement that is not met, such
+	// as `NOT_ENTITLED`, `SCOPE_TOO_WIDE`, `DURATION_OUT_OF_RANGE` or `REASON_REQUIRED`.
 	CreateAccessRequest(context.Context, *CreateAccessRequestRequest) (*CreateAccessRequestResponse, error)
 	// Returns an access request. Callers without the `read` permission can get only the requests that they made,
 	// benefit from, have reviewed or are asked to review.
+	// Errors: `REQUEST_NOT_FOUND` if the request does not exist, or the caller may not see it.
 	GetAccessRequest(context.Context, *GetAccessRequestRequest) (*GetAccessRequestResponse, error)
 	// Lists access requests. Callers without the `read` permission see only their own requests.
 	ListAccessRequests(context.Context, *ListAccessRequestsRequest) (*ListAccessRequestsResponse, error)
 	// Approves or denies an access request. The final approval creates the grant in the same commit. An approval covers the
 	// permissions that the role has when it is applied, so prefer `ApproveAccessRequest`.
+	// Errors: `REQUEST_NOT_FOUND`; `REQUEST_CLOSED`, `REQUEST_EXPIRED` or `ENTITLEMENT_CHANGED` if it is too late;
+	// `NOT_REVIEWER`, `OWN_REQUEST`, `REVIEWED_ALREADY` or `LOCKED` if the caller may not review it.
 	ReviewAccessRequest(context.Context, *ReviewAccessRequestRequest) (*ReviewAccessRequestResponse, error)
 	// Takes back the caller's review of an access request that is still open.
+	// Errors: `REQUEST_NOT_FOUND`, `REQUEST_CLOSED`, `LOCKED`, or `NOT_REVIEWED` if the caller has no review of it.
 	RetractReview(context.Context, *RetractReviewRequest) (*RetractReviewResponse, error)
 	// Withdraws one of the caller's own access requests.
+	// Errors: `REQUEST_NOT_FOUND`, `REQUEST_CLOSED`, or `NOT_REQUESTER` if the caller is neither its requester nor its
+	// recipient.
 	WithdrawAccessRequest(context.Context, *WithdrawAccessRequestRequest) (*WithdrawAccessRequestResponse, error)
 	// Cancels an access request, regardless of who made it.
+	// Errors: `REQUEST_NOT_FOUND`, or `REQUEST_CLOSED` if it is no longer pending.
 	CancelAccessRequest(context.Context, *CancelAccessRequestRequest) (*CancelAccessRequestResponse, error)
 	// Like `CreateAccessRequest` for the caller, but the grant lapses without keep-alives even if the entitlement requires
-	// none. Needs cluster version 9.
+	// none.
+	// Errors: those of `CreateAccessRequest`.
 	CreateAccessRequestWithKeepAlive(context.Context, *CreateAccessRequestWithKeepAliveRequest) (*CreateAccessRequestResponse, error)
 	// Like `GetAccessRequest`, and also says why the request cannot be approved.
+	// Errors: those of `GetAccessRequest`.
 	GetApprovalStatus(context.Context, *GetAccessRequestRequest) (*GetApprovalStatusResponse, error)
 	// Like `ListAccessRequests`, and also says why each request cannot be approved.
 	ListApprovalStatuses(context.Context, *ListAccessRequestsRequest) (*ListApprovalStatusesResponse, error)
 	// Approves an access request for the permissions that the approver was shown. Fails with `PERMISSIONS_CHANGED` if the
 	// role has others now.
+	// Errors: `PERMISSIONS_CHANGED` if the role has other permissions now, and those of `ReviewAccessRequest`. A duration
+	// that is longer than the request's is invalid.
 	ApproveAccessRequest(context.Context, *ApproveAccessRequestRequest) (*ReviewAccessRequestResponse, error)
 	mustEmbedUnimplementedAccessRequestsServer()
 }

@@ -34,16 +34,23 @@ const (
 // Manages access reviews, in which reviewers certify that grants are still needed.
 type AccessReviewsClient interface {
 	// Starts a review of the live grants that currently match a filter.
+	// Errors: `ACCESS_REVIEW_EXISTS`, `REVIEWERS_INVALID` or `DUE_OUT_OF_RANGE`; `NOTHING_TO_REVIEW` or `FILTER_TOO_WIDE`
+	// if the filter matches no grant or too many.
 	CreateAccessReview(ctx context.Context, in *CreateAccessReviewRequest, opts ...grpc.CallOption) (*CreateAccessReviewResponse, error)
 	// Returns an access review and a page of the grants under review.
+	// Errors: `ACCESS_REVIEW_NOT_FOUND` if the access review does not exist.
 	GetAccessReview(ctx context.Context, in *GetAccessReviewRequest, opts ...grpc.CallOption) (*GetAccessReviewResponse, error)
 	// Lists access reviews, without their grants.
 	ListAccessReviews(ctx context.Context, in *ListAccessReviewsRequest, opts ...grpc.CallOption) (*ListAccessReviewsResponse, error)
 	// Certifies or revokes grants under review. Once it returns, no node allows access because of the revoked grants.
+	// Errors: `ACCESS_REVIEW_NOT_FOUND`, `ACCESS_REVIEW_CLOSED`, `ACCESS_REVIEW_DUE` or `NOT_REVIEWER`; `OWN_GRANT`,
+	// `GRANT_NOT_REVIEWED`, `GRANT_ENDED` or `DECIDED_ALREADY` for one of the grants.
 	DecideAccessReview(ctx context.Context, in *DecideAccessReviewRequest, opts ...grpc.CallOption) (*DecideAccessReviewResponse, error)
 	// Completes an access review early, with the same effect as reaching its due time.
+	// Errors: `ACCESS_REVIEW_NOT_FOUND`, or `ACCESS_REVIEW_CLOSED` if it was already completed or cancelled.
 	CompleteAccessReview(ctx context.Context, in *CompleteAccessReviewRequest, opts ...grpc.CallOption) (*CompleteAccessReviewResponse, error)
 	// Cancels an access review. Revoked grants stay revoked, and nothing else changes.
+	// Errors: `ACCESS_REVIEW_NOT_FOUND`, or `ACCESS_REVIEW_CLOSED` if it was already completed or cancelled.
 	CancelAccessReview(ctx context.Context, in *CancelAccessReviewRequest, opts ...grpc.CallOption) (*CancelAccessReviewResponse, error)
 }
 
@@ -122,16 +129,23 @@ func (c *accessReviewsClient) CancelAccessReview(ctx context.Context, in *Cancel
 // Manages access reviews, in which reviewers certify that grants are still needed.
 type AccessReviewsServer interface {
 	// Starts a review of the live grants that currently match a filter.
+	// Errors: `ACCESS_REVIEW_EXISTS`, `REVIEWERS_INVALID` or `DUE_OUT_OF_RANGE`; `NOTHING_TO_REVIEW` or `FILTER_TOO_WIDE`
+	// if the filter matches no grant or too many.
 	CreateAccessReview(context.Context, *CreateAccessReviewRequest) (*CreateAccessReviewResponse, error)
 	// Returns an access review and a page of the grants under review.
+	// Errors: `ACCESS_REVIEW_NOT_FOUND` if the access review does not exist.
 	GetAccessReview(context.Context, *GetAccessReviewRequest) (*GetAccessReviewResponse, error)
 	// Lists access reviews, without their grants.
 	ListAccessReviews(context.Context, *ListAccessReviewsRequest) (*ListAccessReviewsResponse, error)
 	// Certifies or revokes grants under review. Once it returns, no node allows access because of the revoked grants.
+	// Errors: `ACCESS_REVIEW_NOT_FOUND`, `ACCESS_REVIEW_CLOSED`, `ACCESS_REVIEW_DUE` or `NOT_REVIEWER`; `OWN_GRANT`,
+	// `GRANT_NOT_REVIEWED`, `GRANT_ENDED` or `DECIDED_ALREADY` for one of the grants.
 	DecideAccessReview(context.Context, *DecideAccessReviewRequest) (*DecideAccessReviewResponse, error)
 	// Completes an access review early, with the same effect as reaching its due time.
+	// Errors: `ACCESS_REVIEW_NOT_FOUND`, or `ACCESS_REVIEW_CLOSED` if it was already completed or cancelled.
 	CompleteAccessReview(context.Context, *CompleteAccessReviewRequest) (*CompleteAccessReviewResponse, error)
 	// Cancels an access review. Revoked grants stay revoked, and nothing else changes.
+	// Errors: `ACCESS_REVIEW_NOT_FOUND`, or `ACCESS_REVIEW_CLOSED` if it was already completed or cancelled.
 	CancelAccessReview(context.Context, *CancelAccessReviewRequest) (*CancelAccessReviewResponse, error)
 	mustEmbedUnimplementedAccessReviewsServer()
 }

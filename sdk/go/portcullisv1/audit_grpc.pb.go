@@ -46,33 +46,43 @@ type AuditClient interface {
 	// Returns the signed size and root hash of the tree. Any node can serve it, and all nodes sign the same head.
 	GetTreeHead(ctx context.Context, in *GetTreeHeadRequest, opts ...grpc.CallOption) (*GetTreeHeadResponse, error)
 	// Streams leaves in order, followed by the signed head of the tree that ends with the last of them.
+	// Errors: `TREE_SMALLER` if the requested range ends beyond the size of the log.
 	ReadLeaves(ctx context.Context, in *ReadLeavesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadLeavesResponse], error)
 	// Streams the records that match a filter, in order. An auditor of one tenant can call it for that tenant.
+	// Errors: `CHANGES_PRUNED` if a change record that the read needs has been pruned.
 	ReadRecords(ctx context.Context, in *ReadRecordsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadRecordsResponse], error)
 	// Streams the recent calls that this node refused for lack of rights, oldest first. They are not replicated.
 	ListRefusedCalls(ctx context.Context, in *ListRefusedCallsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListRefusedCallsResponse], error)
 	// Streams the matching entries of the decision logs of all nodes in the tenant's shard, in order of time, and the gaps
 	// in those logs. It needs `audit`. A reviewer may ask about the request or grant under review.
+	// Errors: `REQUEST_NOT_FOUND` or `GRANT_NOT_FOUND`.
 	ListDecisions(ctx context.Context, in *ListDecisionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListDecisionsResponse], error)
 	// Returns a proof that a leaf is in the tree.
+	// Errors: `LEAF_NOT_FOUND` or `TREE_SMALLER` if the log has not reached the index or the size.
 	ProveInclusion(ctx context.Context, in *ProveInclusionRequest, opts ...grpc.CallOption) (*ProveInclusionResponse, error)
 	// Returns a proof that a later tree is an append-only extension of an earlier one.
+	// Errors: `TREE_SMALLER` if the log has not reached a size, and `INVALID_FIELD` if the sizes are in the wrong order.
 	ProveConsistency(ctx context.Context, in *ProveConsistencyRequest, opts ...grpc.CallOption) (*ProveConsistencyResponse, error)
 	// Lists the keys that have signed tree heads. The last one is the current key.
 	ListSigningKeys(ctx context.Context, in *ListSigningKeysRequest, opts ...grpc.CallOption) (*ListSigningKeysResponse, error)
 	// Generates a new key for signing tree heads. Signatures made with earlier keys remain valid.
+	// Errors: `TOO_MANY` at the limit of signing keys.
 	RotateSigningKey(ctx context.Context, in *RotateSigningKeyRequest, opts ...grpc.CallOption) (*RotateSigningKeyResponse, error)
 	// Erases subjects from the audit log and all retained history. Current data must not refer to them. Each call erases one
 	// batch; repeat it until `next_cursor` is empty. Their deactivations are lifted, so wildcards apply to the names again.
+	// Errors: `SUBJECT_IN_USE` if any of them still has data.
 	EraseSubjects(ctx context.Context, in *EraseSubjectsRequest, opts ...grpc.CallOption) (*EraseSubjectsResponse, error)
 	// Deletes exported leaves, and the pseudonyms that only they use. Each call takes one step; repeat it until `position` is
 	// unset.
+	// Errors: `NOT_PRUNABLE` unless the export covers the leaves and their records are pruned.
 	PruneAuditLog(ctx context.Context, in *PruneAuditLogRequest, opts ...grpc.CallOption) (*PruneAuditLogResponse, error)
 	// Lists the leaves that contain a name in clear text, which an erasure cannot change. Each call searches part of the log;
 	// repeat it until `next` is unset.
 	ListLeavesWithName(ctx context.Context, in *ListLeavesWithNameRequest, opts ...grpc.CallOption) (*ListLeavesWithNameResponse, error)
 	// Stores the tree head of another cluster's audit log, if it is proved consistent with the last head stored for that
 	// log.
+	// Errors: `LOG_FORKED` if the head contradicts the last witnessed one, `WITNESSED_HEAD_MOVED` if the proof does not
+	// start there, and `WITNESSED_KEY_MISSING` if that head's signing key is not given.
 	WitnessHead(ctx context.Context, in *WitnessHeadRequest, opts ...grpc.CallOption) (*WitnessHeadResponse, error)
 	// Lists the last stored head of each witnessed log.
 	ListWitnessedHeads(ctx context.Context, in *ListWitnessedHeadsRequest, opts ...grpc.CallOption) (*ListWitnessedHeadsResponse, error)
@@ -273,33 +283,43 @@ type AuditServer interface {
 	// Returns the signed size and root hash of the tree. Any node can serve it, and all nodes sign the same head.
 	GetTreeHead(context.Context, *GetTreeHeadRequest) (*GetTreeHeadResponse, error)
 	// Streams leaves in order, followed by the signed head of the tree that ends with the last of them.
+	// Errors: `TREE_SMALLER` if the requested range ends beyond the size of the log.
 	ReadLeaves(*ReadLeavesRequest, grpc.ServerStreamingServer[ReadLeavesResponse]) error
 	// Streams the records that match a filter, in order. An auditor of one tenant can call it for that tenant.
+	// Errors: `CHANGES_PRUNED` if a change record that the read needs has been pruned.
 	ReadRecords(*ReadRecordsRequest, grpc.ServerStreamingServer[ReadRecordsResponse]) error
 	// Streams the recent calls that this node refused for lack of rights, oldest first. They are not replicated.
 	ListRefusedCalls(*ListRefusedCallsRequest, grpc.ServerStreamingServer[ListRefusedCallsResponse]) error
 	// Streams the matching entries of the decision logs of all nodes in the tenant's shard, in order of time, and the gaps
 	// in those logs. It needs `audit`. A reviewer may ask about the request or grant under review.
+	// Errors: `REQUEST_NOT_FOUND` or `GRANT_NOT_FOUND`.
 	ListDecisions(*ListDecisionsRequest, grpc.ServerStreamingServer[ListDecisionsResponse]) error
 	// Returns a proof that a leaf is in the tree.
+	// Errors: `LEAF_NOT_FOUND` or `TREE_SMALLER` if the log has not reached the index or the size.
 	ProveInclusion(context.Context, *ProveInclusionRequest) (*ProveInclusionResponse, error)
 	// Returns a proof that a later tree is an append-only extension of an earlier one.
+	// Errors: `TREE_SMALLER` if the log has not reached a size, and `INVALID_FIELD` if the sizes are in the wrong order.
 	ProveConsistency(context.Context, *ProveConsistencyRequest) (*ProveConsistencyResponse, error)
 	// Lists the keys that have signed tree heads. The last one is the current key.
 	ListSigningKeys(context.Context, *ListSigningKeysRequest) (*ListSigningKeysResponse, error)
 	// Generates a new key for signing tree heads. Signatures made with earlier keys remain valid.
+	// Errors: `TOO_MANY` at the limit of signing keys.
 	RotateSigningKey(context.Context, *RotateSigningKeyRequest) (*RotateSigningKeyResponse, error)
 	// Erases subjects from the audit log and all retained history. Current data must not refer to them. Each call erases one
 	// batch; repeat it until `next_cursor` is empty. Their deactivations are lifted, so wildcards apply to the names again.
+	// Errors: `SUBJECT_IN_USE` if any of them still has data.
 	EraseSubjects(context.Context, *EraseSubjectsRequest) (*EraseSubjectsResponse, error)
 	// Deletes exported leaves, and the pseudonyms that only they use. Each call takes one step; repeat it until `position` is
 	// unset.
+	// Errors: `NOT_PRUNABLE` unless the export covers the leaves and their records are pruned.
 	PruneAuditLog(context.Context, *PruneAuditLogRequest) (*PruneAuditLogResponse, error)
 	// Lists the leaves that contain a name in clear text, which an erasure cannot change. Each call searches part of the log;
 	// repeat it until `next` is unset.
 	ListLeavesWithName(context.Context, *ListLeavesWithNameRequest) (*ListLeavesWithNameResponse, error)
 	// Stores the tree head of another cluster's audit log, if it is proved consistent with the last head stored for that
 	// log.
+	// Errors: `LOG_FORKED` if the head contradicts the last witnessed one, `WITNESSED_HEAD_MOVED` if the proof does not
+	// start there, and `WITNESSED_KEY_MISSING` if that head's signing key is not given.
 	WitnessHead(context.Context, *WitnessHeadRequest) (*WitnessHeadResponse, error)
 	// Lists the last stored head of each witnessed log.
 	ListWitnessedHeads(context.Context, *ListWitnessedHeadsRequest) (*ListWitnessedHeadsResponse, error)

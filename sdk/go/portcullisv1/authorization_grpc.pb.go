@@ -37,8 +37,12 @@ const (
 // Checks and looks up permissions.
 type AuthorizationClient interface {
 	// Checks whether a subject has a permission on a resource.
+	// Errors: `PERMISSION_NOT_FOUND` if neither the schema nor a role names the permission, and the other evaluation
+	// errors.
 	Check(ctx context.Context, in *CheckRequest, opts ...grpc.CallOption) (*CheckResponse, error)
 	// Evaluates multiple checks at a single revision.
+	// Errors: `TOO_MANY` if the batch is too large. A check that cannot be evaluated sets `error_reason` in its own
+	// result.
 	BatchCheck(ctx context.Context, in *BatchCheckRequest, opts ...grpc.CallOption) (*BatchCheckResponse, error)
 	// Evaluates a stream of checks, each with the guarantees of `Check`. Responses may arrive out of order. The stream ends
 	// with an error if the caller is not, or no longer, authorized for one of its checks.
@@ -47,16 +51,23 @@ type AuthorizationClient interface {
 	// stream as a denial.
 	WatchCheck(ctx context.Context, in *WatchCheckRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchCheckResponse], error)
 	// Lists the permissions that a subject has on a resource.
+	// Errors: the evaluation errors, such as `DEPTH_EXCEEDED`.
 	LookupPermissions(ctx context.Context, in *LookupPermissionsRequest, opts ...grpc.CallOption) (*LookupPermissionsResponse, error)
 	// Evaluates a check and explains the decision.
+	// Errors: `PERMISSION_NOT_FOUND` if neither the schema nor a role names the permission, and the other evaluation
+	// errors.
 	Explain(ctx context.Context, in *ExplainRequest, opts ...grpc.CallOption) (*ExplainResponse, error)
 	// Streams the resources of a type on which a subject has a permission, ordered by ID.
+	// Errors: `CURSOR_INVALID` if the page token is malformed or from another lookup, and the evaluation errors.
 	LookupResources(ctx context.Context, in *LookupResourcesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LookupResourcesResponse], error)
 	// Streams the subjects of a type that have a permission on a resource, ordered by ID.
+	// Errors: `CURSOR_INVALID` if the page token is malformed or from another lookup, and the evaluation errors.
 	LookupSubjects(ctx context.Context, in *LookupSubjectsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LookupSubjectsResponse], error)
 	// Streams the subjects that had a permission on a resource at any time in a period, each with its access interval and
 	// path. Subjects that lost the permission come first, in the order in which they lost it, followed by those that
 	// still had it at the end of the period.
+	// Errors: `TIME_NOT_RETAINED` if the range starts before the retained history, `PAST_TOO_LONG` if it has too many
+	// changes, and `PAST_TOO_LARGE` if the tenant is too large to reconstruct.
 	LookupPastSubjects(ctx context.Context, in *LookupPastSubjectsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LookupPastSubjectsResponse], error)
 }
 
@@ -204,8 +215,12 @@ type Authorization_LookupPastSubjectsClient = grpc.ServerStreamingClient[LookupP
 // Checks and looks up permissions.
 type AuthorizationServer interface {
 	// Checks whether a subject has a permission on a resource.
+	// Errors: `PERMISSION_NOT_FOUND` if neither the schema nor a role names the permission, and the other evaluation
+	// errors.
 	Check(context.Context, *CheckRequest) (*CheckResponse, error)
 	// Evaluates multiple checks at a single revision.
+	// Errors: `TOO_MANY` if the batch is too large. A check that cannot be evaluated sets `error_reason` in its own
+	// result.
 	BatchCheck(context.Context, *BatchCheckRequest) (*BatchCheckResponse, error)
 	// Evaluates a stream of checks, each with the guarantees of `Check`. Responses may arrive out of order. The stream ends
 	// with an error if the caller is not, or no longer, authorized for one of its checks.
@@ -214,16 +229,23 @@ type AuthorizationServer interface {
 	// stream as a denial.
 	WatchCheck(*WatchCheckRequest, grpc.ServerStreamingServer[WatchCheckResponse]) error
 	// Lists the permissions that a subject has on a resource.
+	// Errors: the evaluation errors, such as `DEPTH_EXCEEDED`.
 	LookupPermissions(context.Context, *LookupPermissionsRequest) (*LookupPermissionsResponse, error)
 	// Evaluates a check and explains the decision.
+	// Errors: `PERMISSION_NOT_FOUND` if neither the schema nor a role names the permission, and the other evaluation
+	// errors.
 	Explain(context.Context, *ExplainRequest) (*ExplainResponse, error)
 	// Streams the resources of a type on which a subject has a permission, ordered by ID.
+	// Errors: `CURSOR_INVALID` if the page token is malformed or from another lookup, and the evaluation errors.
 	LookupResources(*LookupResourcesRequest, grpc.ServerStreamingServer[LookupResourcesResponse]) error
 	// Streams the subjects of a type that have a permission on a resource, ordered by ID.
+	// Errors: `CURSOR_INVALID` if the page token is malformed or from another lookup, and the evaluation errors.
 	LookupSubjects(*LookupSubjectsRequest, grpc.ServerStreamingServer[LookupSubjectsResponse]) error
 	// Streams the subjects that had a permission on a resource at any time in a period, each with its access interval and
 	// path. Subjects that lost the permission come first, in the order in which they lost it, followed by those that
 	// still had it at the end of the period.
+	// Errors: `TIME_NOT_RETAINED` if the range starts before the retained history, `PAST_TOO_LONG` if it has too many
+	// changes, and `PAST_TOO_LARGE` if the tenant is too large to reconstruct.
 	LookupPastSubjects(*LookupPastSubjectsRequest, grpc.ServerStreamingServer[LookupPastSubjectsResponse]) error
 	mustEmbedUnimplementedAuthorizationServer()
 }

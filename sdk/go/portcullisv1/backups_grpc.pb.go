@@ -32,6 +32,8 @@ type BackupsClient interface {
 	// Streams a backup file that includes every write acknowledged before the call. Any node serves it. The file is
 	// usable only if the stream ends with a message that is `complete`. The deadline applies only to starting the stream.
 	// Requires `administer`, `audit`, `escalate` and `read` in `system`, because a backup holds all data and the cluster key.
+	// Errors: `BACKUP_NEEDS_RECIPIENT` if a secured cluster's backup would be unencrypted, and `TOO_MANY_BACKUPS` if the
+	// node is at its limit. After `BACKUP_INTERRUPTED`, discard what was received.
 	CreateBackup(ctx context.Context, in *CreateBackupRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CreateBackupResponse], error)
 	// Returns the backup schedule, its newest backup and its failures. Requires `read` in `system`.
 	GetBackupStatus(ctx context.Context, in *GetBackupStatusRequest, opts ...grpc.CallOption) (*GetBackupStatusResponse, error)
@@ -83,6 +85,8 @@ type BackupsServer interface {
 	// Streams a backup file that includes every write acknowledged before the call. Any node serves it. The file is
 	// usable only if the stream ends with a message that is `complete`. The deadline applies only to starting the stream.
 	// Requires `administer`, `audit`, `escalate` and `read` in `system`, because a backup holds all data and the cluster key.
+	// Errors: `BACKUP_NEEDS_RECIPIENT` if a secured cluster's backup would be unencrypted, and `TOO_MANY_BACKUPS` if the
+	// node is at its limit. After `BACKUP_INTERRUPTED`, discard what was received.
 	CreateBackup(*CreateBackupRequest, grpc.ServerStreamingServer[CreateBackupResponse]) error
 	// Returns the backup schedule, its newest backup and its failures. Requires `read` in `system`.
 	GetBackupStatus(context.Context, *GetBackupStatusRequest) (*GetBackupStatusResponse, error)

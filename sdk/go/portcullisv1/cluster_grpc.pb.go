@@ -46,43 +46,59 @@ const (
 // Manages cluster membership, leadership, read leases and node certificates.
 type ClusterClient interface {
 	// Initializes a single-node cluster on the called node, which becomes the first voter.
+	// Errors: `ALREADY_INITIALISED` if the node already belongs to a cluster.
 	Init(ctx context.Context, in *InitRequest, opts ...grpc.CallOption) (*InitResponse, error)
 	// Returns the status of the cluster as the called node sees it. Not linearizable.
 	Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*StatusResponse, error)
 	// Adds the calling node to the cluster as a learner. Each node ID can join only once.
+	// Errors: `CLUSTER_CHANGE_REFUSED` if the join token is missing, unknown, expired or used, or the node ID is taken.
 	Join(ctx context.Context, in *JoinRequest, opts ...grpc.CallOption) (*JoinResponse, error)
 	// Adds a node as a learner before it joins. A learner receives the log but does not vote.
+	// Errors: `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why.
 	AddNode(ctx context.Context, in *AddNodeRequest, opts ...grpc.CallOption) (*AddNodeResponse, error)
 	// Promotes a learner to a voter.
+	// Errors: `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why.
 	PromoteNode(ctx context.Context, in *PromoteNodeRequest, opts ...grpc.CallOption) (*PromoteNodeResponse, error)
 	// Changes the addresses or the region of a member. A new peer address is refused if the node is running and does not
 	// answer there.
+	// Errors: `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why.
 	UpdateNode(ctx context.Context, in *UpdateNodeRequest, opts ...grpc.CallOption) (*UpdateNodeResponse, error)
 	// Removes a node permanently. Its ID cannot be reused.
+	// Errors: `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why.
 	RemoveNode(ctx context.Context, in *RemoveNodeRequest, opts ...grpc.CallOption) (*RemoveNodeResponse, error)
 	// Transfers leadership to another voter.
+	// Errors: `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why.
 	TransferLeader(ctx context.Context, in *TransferLeaderRequest, opts ...grpc.CallOption) (*TransferLeaderResponse, error)
 	// Returns the hash of the called node's state at a revision.
+	// Errors: `STATE_HASH_NOT_KEPT` if the node no longer retains that hash, or has not reached the revision.
 	StateHash(ctx context.Context, in *StateHashRequest, opts ...grpc.CallOption) (*StateHashResponse, error)
 	// Returns the read lease configuration and the preferred regions for the leader.
 	GetLeaseConfig(ctx context.Context, in *GetLeaseConfigRequest, opts ...grpc.CallOption) (*GetLeaseConfigResponse, error)
 	// Updates either the read lease configuration or the preferred regions for the leader.
+	// Errors: `LEASE_CONFIG_INVALID` if a value is out of range, and `LEASE_ROSTER_INVALID` if the roster is empty or
+	// names an unknown or removed node.
 	SetLeaseConfig(ctx context.Context, in *SetLeaseConfigRequest, opts ...grpc.CallOption) (*SetLeaseConfigResponse, error)
-	// Resets the log's time to the confirmed time, and reports records that started or expired early. Requires cluster
-	// version 9.
+	// Resets the log's time to the confirmed time, and reports records that started or expired early.
+	// Errors: `CLUSTER_CHANGE_REFUSED` if a reset is not possible.
 	ResetTime(ctx context.Context, in *ResetTimeRequest, opts ...grpc.CallOption) (*ResetTimeResponse, error)
 	// Creates a token that allows one node to join. The token is returned only once.
+	// Errors: `TLS_REQUIRED` in a cluster without TLS, `JOIN_TOKEN_EXPIRY_INVALID` if the lifetime is out of range, and
+	// `TOO_MANY` at the limit of tokens.
 	CreateJoinToken(ctx context.Context, in *CreateJoinTokenRequest, opts ...grpc.CallOption) (*CreateJoinTokenResponse, error)
 	// Lists join tokens, without their secrets.
 	ListJoinTokens(ctx context.Context, in *ListJoinTokensRequest, opts ...grpc.CallOption) (*ListJoinTokensResponse, error)
 	// Revokes a join token.
+	// Errors: `JOIN_TOKEN_NOT_FOUND` if the token does not exist.
 	RevokeJoinToken(ctx context.Context, in *RevokeJoinTokenRequest, opts ...grpc.CallOption) (*RevokeJoinTokenResponse, error)
 	// Creates a new certificate authority (CA) for node certificates. Certificates signed by the previous CA remain valid
 	// until that CA is dropped.
+	// Errors: `TLS_REQUIRED` in a cluster without TLS, and `AUTHORITY_IN_USE` until the previous authority is dropped.
+	// `INVALID_FIELD` if `authority` is not usable.
 	RotateAuthority(ctx context.Context, in *RotateAuthorityRequest, opts ...grpc.CallOption) (*RotateAuthorityResponse, error)
 	// Lists the trusted certificate authorities.
 	ListAuthorities(ctx context.Context, in *ListAuthoritiesRequest, opts ...grpc.CallOption) (*ListAuthoritiesResponse, error)
 	// Stops trusting a certificate authority.
+	// Errors: `AUTHORITY_NOT_FOUND`, or `AUTHORITY_IN_USE` for the signing authority.
 	DropAuthority(ctx context.Context, in *DropAuthorityRequest, opts ...grpc.CallOption) (*DropAuthorityResponse, error)
 }
 
@@ -281,43 +297,59 @@ func (c *clusterClient) DropAuthority(ctx context.Context, in *DropAuthorityRequ
 // Manages cluster membership, leadership, read leases and node certificates.
 type ClusterServer interface {
 	// Initializes a single-node cluster on the called node, which becomes the first voter.
+	// Errors: `ALREADY_INITIALISED` if the node already belongs to a cluster.
 	Init(context.Context, *InitRequest) (*InitResponse, error)
 	// Returns the status of the cluster as the called node sees it. Not linearizable.
 	Status(context.Context, *StatusRequest) (*StatusResponse, error)
 	// Adds the calling node to the cluster as a learner. Each node ID can join only once.
+	// Errors: `CLUSTER_CHANGE_REFUSED` if the join token is missing, unknown, expired or used, or the node ID is taken.
 	Join(context.Context, *JoinRequest) (*JoinResponse, error)
 	// Adds a node as a learner before it joins. A learner receives the log but does not vote.
+	// Errors: `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why.
 	AddNode(context.Context, *AddNodeRequest) (*AddNodeResponse, error)
 	// Promotes a learner to a voter.
+	// Errors: `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why.
 	PromoteNode(context.Context, *PromoteNodeRequest) (*PromoteNodeResponse, error)
 	// Changes the addresses or the region of a member. A new peer address is refused if the node is running and does not
 	// answer there.
+	// Errors: `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why.
 	UpdateNode(context.Context, *UpdateNodeRequest) (*UpdateNodeResponse, error)
 	// Removes a node permanently. Its ID cannot be reused.
+	// Errors: `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why.
 	RemoveNode(context.Context, *RemoveNodeRequest) (*RemoveNodeResponse, error)
 	// Transfers leadership to another voter.
+	// Errors: `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why.
 	TransferLeader(context.Context, *TransferLeaderRequest) (*TransferLeaderResponse, error)
 	// Returns the hash of the called node's state at a revision.
+	// Errors: `STATE_HASH_NOT_KEPT` if the node no longer retains that hash, or has not reached the revision.
 	StateHash(context.Context, *StateHashRequest) (*StateHashResponse, error)
 	// Returns the read lease configuration and the preferred regions for the leader.
 	GetLeaseConfig(context.Context, *GetLeaseConfigRequest) (*GetLeaseConfigResponse, error)
 	// Updates either the read lease configuration or the preferred regions for the leader.
+	// Errors: `LEASE_CONFIG_INVALID` if a value is out of range, and `LEASE_ROSTER_INVALID` if the roster is empty or
+	// names an unknown or removed node.
 	SetLeaseConfig(context.Context, *SetLeaseConfigRequest) (*SetLeaseConfigResponse, error)
-	// Resets the log's time to the confirmed time, and reports records that started or expired early. Requires cluster
-	// version 9.
+	// Resets the log's time to the confirmed time, and reports records that started or expired early.
+	// Errors: `CLUSTER_CHANGE_REFUSED` if a reset is not possible.
 	ResetTime(context.Context, *ResetTimeRequest) (*ResetTimeResponse, error)
 	// Creates a token that allows one node to join. The token is returned only once.
+	// Errors: `TLS_REQUIRED` in a cluster without TLS, `JOIN_TOKEN_EXPIRY_INVALID` if the lifetime is out of range, and
+	// `TOO_MANY` at the limit of tokens.
 	CreateJoinToken(context.Context, *CreateJoinTokenRequest) (*CreateJoinTokenResponse, error)
 	// Lists join tokens, without their secrets.
 	ListJoinTokens(context.Context, *ListJoinTokensRequest) (*ListJoinTokensResponse, error)
 	// Revokes a join token.
+	// Errors: `JOIN_TOKEN_NOT_FOUND` if the token does not exist.
 	RevokeJoinToken(context.Context, *RevokeJoinTokenRequest) (*RevokeJoinTokenResponse, error)
 	// Creates a new certificate authority (CA) for node certificates. Certificates signed by the previous CA remain valid
 	// until that CA is dropped.
+	// Errors: `TLS_REQUIRED` in a cluster without TLS, and `AUTHORITY_IN_USE` until the previous authority is dropped.
+	// `INVALID_FIELD` if `authority` is not usable.
 	RotateAuthority(context.Context, *RotateAuthorityRequest) (*RotateAuthorityResponse, error)
 	// Lists the trusted certificate authorities.
 	ListAuthorities(context.Context, *ListAuthoritiesRequest) (*ListAuthoritiesResponse, error)
 	// Stops trusting a certificate authority.
+	// Errors: `AUTHORITY_NOT_FOUND`, or `AUTHORITY_IN_USE` for the signing authority.
 	DropAuthority(context.Context, *DropAuthorityRequest) (*DropAuthorityResponse, error)
 	mustEmbedUnimplementedClusterServer()
 }

@@ -31,8 +31,10 @@ const (
 // Each method also requires the right `contextualize`.
 type ContextualAuthorizationClient interface {
 	// Like `Authorization.Check`, with contextual relationships.
+	// Errors: `CONTEXTUAL_RELATIONSHIP_INVALID` if the tenant could not store one of them, and those of `Check`.
 	CheckContextual(ctx context.Context, in *CheckContextualRequest, opts ...grpc.CallOption) (*CheckResponse, error)
 	// Like `Authorization.BatchCheck`, with contextual relationships.
+	// Errors: `CONTEXTUAL_RELATIONSHIP_INVALID` if the tenant could not store one of them, and those of `BatchCheck`.
 	BatchCheckContextual(ctx context.Context, in *BatchCheckContextualRequest, opts ...grpc.CallOption) (*BatchCheckResponse, error)
 }
 
@@ -72,8 +74,10 @@ func (c *contextualAuthorizationClient) BatchCheckContextual(ctx context.Context
 // Each method also requires the right `contextualize`.
 type ContextualAuthorizationServer interface {
 	// Like `Authorization.Check`, with contextual relationships.
+	// Errors: `CONTEXTUAL_RELATIONSHIP_INVALID` if the tenant could not store one of them, and those of `Check`.
 	CheckContextual(context.Context, *CheckContextualRequest) (*CheckResponse, error)
 	// Like `Authorization.BatchCheck`, with contextual relationships.
+	// Errors: `CONTEXTUAL_RELATIONSHIP_INVALID` if the tenant could not store one of them, and those of `BatchCheck`.
 	BatchCheckContextual(context.Context, *BatchCheckContextualRequest) (*BatchCheckResponse, error)
 	mustEmbedUnimplementedContextualAuthorizationServer()
 }

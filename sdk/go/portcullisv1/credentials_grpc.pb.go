@@ -39,14 +39,19 @@ type CredentialsClient interface {
 	// Lists valid API keys.
 	ListApiKeys(ctx context.Context, in *ListApiKeysRequest, opts ...grpc.CallOption) (*ListApiKeysResponse, error)
 	// Adds a second secret to an API key. Both secrets are valid until one is revoked.
+	// Errors: `API_KEY_NOT_FOUND` if the key has no valid secret, and `TOO_MANY_SECRETS` if it already has two.
 	RotateApiKey(ctx context.Context, in *RotateApiKeyRequest, opts ...grpc.CallOption) (*RotateApiKeyResponse, error)
 	// Revokes an API key or one of its secrets. Once it returns, no node accepts the revoked secrets.
+	// Errors: `API_KEY_NOT_FOUND`, or `LAST_ADMINISTRATOR` if the cluster would be left without an administrator.
 	RevokeApiKey(ctx context.Context, in *RevokeApiKeyRequest, opts ...grpc.CallOption) (*RevokeApiKeyResponse, error)
 	// Invalidates a caller's certificates and tokens issued before a given time. Once it returns, no node accepts them.
+	// Errors: `NOT_BEFORE_AHEAD` if the time is in the future, and `OWN_RESTRICTION` if the caller moves its own time
+	// back.
 	SetNotBefore(ctx context.Context, in *SetNotBeforeRequest, opts ...grpc.CallOption) (*SetNotBeforeResponse, error)
 	// Returns the caller's identity, authentication method and permissions.
 	WhoAmI(ctx context.Context, in *WhoAmIRequest, opts ...grpc.CallOption) (*WhoAmIResponse, error)
 	// Returns the API key with which the call is made.
+	// Errors: `API_KEY_NOT_FOUND` if the key was not created through the API key methods.
 	GetCurrentApiKey(ctx context.Context, in *GetCurrentApiKeyRequest, opts ...grpc.CallOption) (*GetCurrentApiKeyResponse, error)
 }
 
@@ -139,14 +144,19 @@ type CredentialsServer interface {
 	// Lists valid API keys.
 	ListApiKeys(context.Context, *ListApiKeysRequest) (*ListApiKeysResponse, error)
 	// Adds a second secret to an API key. Both secrets are valid until one is revoked.
+	// Errors: `API_KEY_NOT_FOUND` if the key has no valid secret, and `TOO_MANY_SECRETS` if it already has two.
 	RotateApiKey(context.Context, *RotateApiKeyRequest) (*RotateApiKeyResponse, error)
 	// Revokes an API key or one of its secrets. Once it returns, no node accepts the revoked secrets.
+	// Errors: `API_KEY_NOT_FOUND`, or `LAST_ADMINISTRATOR` if the cluster would be left without an administrator.
 	RevokeApiKey(context.Context, *RevokeApiKeyRequest) (*RevokeApiKeyResponse, error)
 	// Invalidates a caller's certificates and tokens issued before a given time. Once it returns, no node accepts them.
+	// Errors: `NOT_BEFORE_AHEAD` if the time is in the future, and `OWN_RESTRICTION` if the caller moves its own time
+	// back.
 	SetNotBefore(context.Context, *SetNotBeforeRequest) (*SetNotBeforeResponse, error)
 	// Returns the caller's identity, authentication method and permissions.
 	WhoAmI(context.Context, *WhoAmIRequest) (*WhoAmIResponse, error)
 	// Returns the API key with which the call is made.
+	// Errors: `API_KEY_NOT_FOUND` if the key was not created through the API key methods.
 	GetCurrentApiKey(context.Context, *GetCurrentApiKeyRequest) (*GetCurrentApiKeyResponse, error)
 	mustEmbedUnimplementedCredentialsServer()
 }

@@ -33,14 +33,20 @@ const (
 // Manages entitlements, which define who may request a role, for how long, and who must approve.
 type EntitlementsClient interface {
 	// Creates an entitlement.
+	// Errors: `ENTITLEMENT_EXISTS` if the ID is taken. `ROLE_NOT_FOUND`, `ENTITLEMENT_INVALID` or `CONDITION_INVALID` for
+	// an invalid definition.
 	CreateEntitlement(ctx context.Context, in *CreateEntitlementRequest, opts ...grpc.CallOption) (*CreateEntitlementResponse, error)
 	// Returns an entitlement.
+	// Errors: `ENTITLEMENT_NOT_FOUND` if the entitlement does not exist.
 	GetEntitlement(ctx context.Context, in *GetEntitlementRequest, opts ...grpc.CallOption) (*GetEntitlementResponse, error)
 	// Lists entitlements. Callers without the `read` permission see only those that they are eligible for.
 	ListEntitlements(ctx context.Context, in *ListEntitlementsRequest, opts ...grpc.CallOption) (*ListEntitlementsResponse, error)
 	// Atomically changes the named fields of an entitlement and keeps the others. Pending requests must be submitted again.
+	// Errors: `ENTITLEMENT_NOT_FOUND` if it does not exist. `ROLE_NOT_FOUND`, `ENTITLEMENT_INVALID` or
+	// `CONDITION_INVALID` for an invalid definition.
 	EditEntitlement(ctx context.Context, in *EditEntitlementRequest, opts ...grpc.CallOption) (*EditEntitlementResponse, error)
 	// Deletes an entitlement, so that its role cannot be requested under it.
+	// Errors: `ENTITLEMENT_NOT_FOUND` if the entitlement does not exist.
 	DeleteEntitlement(ctx context.Context, in *DeleteEntitlementRequest, opts ...grpc.CallOption) (*DeleteEntitlementResponse, error)
 }
 
@@ -109,14 +115,20 @@ func (c *entitlementsClient) DeleteEntitlement(ctx context.Context, in *DeleteEn
 // Manages entitlements, which define who may request a role, for how long, and who must approve.
 type EntitlementsServer interface {
 	// Creates an entitlement.
+	// Errors: `ENTITLEMENT_EXISTS` if the ID is taken. `ROLE_NOT_FOUND`, `ENTITLEMENT_INVALID` or `CONDITION_INVALID` for
+	// an invalid definition.
 	CreateEntitlement(context.Context, *CreateEntitlementRequest) (*CreateEntitlementResponse, error)
 	// Returns an entitlement.
+	// Errors: `ENTITLEMENT_NOT_FOUND` if the entitlement does not exist.
 	GetEntitlement(context.Context, *GetEntitlementRequest) (*GetEntitlementResponse, error)
 	// Lists entitlements. Callers without the `read` permission see only those that they are eligible for.
 	ListEntitlements(context.Context, *ListEntitlementsRequest) (*ListEntitlementsResponse, error)
 	// Atomically changes the named fields of an entitlement and keeps the others. Pending requests must be submitted again.
+	// Errors: `ENTITLEMENT_NOT_FOUND` if it does not exist. `ROLE_NOT_FOUND`, `ENTITLEMENT_INVALID` or
+	// `CONDITION_INVALID` for an invalid definition.
 	EditEntitlement(context.Context, *EditEntitlementRequest) (*EditEntitlementResponse, error)
 	// Deletes an entitlement, so that its role cannot be requested under it.
+	// Errors: `ENTITLEMENT_NOT_FOUND` if the entitlement does not exist.
 	DeleteEntitlement(context.Context, *DeleteEntitlementRequest) (*DeleteEntitlementResponse, error)
 	mustEmbedUnimplementedEntitlementsServer()
 }

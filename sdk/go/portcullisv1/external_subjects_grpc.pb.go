@@ -34,14 +34,18 @@ const (
 type ExternalSubjectsClient interface {
 	// Registers a subject as external. Its live grants are capped at the end of its contract, and grants that start later
 	// are revoked.
+	// Errors: `EXTERNAL_EXISTS`, `SPONSOR_INVALID`, or `ENDS_IN_THE_PAST` if the contract has already ended.
 	CreateExternalSubject(ctx context.Context, in *CreateExternalSubjectRequest, opts ...grpc.CallOption) (*CreateExternalSubjectResponse, error)
 	// Returns an external subject.
+	// Errors: `EXTERNAL_NOT_FOUND` if the subject is not registered as external.
 	GetExternalSubject(ctx context.Context, in *GetExternalSubjectRequest, opts ...grpc.CallOption) (*GetExternalSubjectResponse, error)
 	// Lists external subjects.
 	ListExternalSubjects(ctx context.Context, in *ListExternalSubjectsRequest, opts ...grpc.CallOption) (*ListExternalSubjectsResponse, error)
 	// Changes a subject's sponsor or contract end. Extending the contract does not extend existing grants.
+	// Errors: `EXTERNAL_NOT_FOUND`, `ENDS_IN_THE_PAST`, or `OWN_RESTRICTION` if the caller extends its own contract.
 	UpdateExternalSubject(ctx context.Context, in *UpdateExternalSubjectRequest, opts ...grpc.CallOption) (*UpdateExternalSubjectResponse, error)
 	// Removes a subject's registration as external. Its grants are unchanged.
+	// Errors: `EXTERNAL_NOT_FOUND`, or `OWN_RESTRICTION` if the subject is the caller.
 	DeleteExternalSubject(ctx context.Context, in *DeleteExternalSubjectRequest, opts ...grpc.CallOption) (*DeleteExternalSubjectResponse, error)
 }
 
@@ -111,14 +115,18 @@ func (c *externalSubjectsClient) DeleteExternalSubject(ctx context.Context, in *
 type ExternalSubjectsServer interface {
 	// Registers a subject as external. Its live grants are capped at the end of its contract, and grants that start later
 	// are revoked.
+	// Errors: `EXTERNAL_EXISTS`, `SPONSOR_INVALID`, or `ENDS_IN_THE_PAST` if the contract has already ended.
 	CreateExternalSubject(context.Context, *CreateExternalSubjectRequest) (*CreateExternalSubjectResponse, error)
 	// Returns an external subject.
+	// Errors: `EXTERNAL_NOT_FOUND` if the subject is not registered as external.
 	GetExternalSubject(context.Context, *GetExternalSubjectRequest) (*GetExternalSubjectResponse, error)
 	// Lists external subjects.
 	ListExternalSubjects(context.Context, *ListExternalSubjectsRequest) (*ListExternalSubjectsResponse, error)
 	// Changes a subject's sponsor or contract end. Extending the contract does not extend existing grants.
+	// Errors: `EXTERNAL_NOT_FOUND`, `ENDS_IN_THE_PAST`, or `OWN_RESTRICTION` if the caller extends its own contract.
 	UpdateExternalSubject(context.Context, *UpdateExternalSubjectRequest) (*UpdateExternalSubjectResponse, error)
 	// Removes a subject's registration as external. Its grants are unchanged.
+	// Errors: `EXTERNAL_NOT_FOUND`, or `OWN_RESTRICTION` if the subject is the caller.
 	DeleteExternalSubject(context.Context, *DeleteExternalSubjectRequest) (*DeleteExternalSubjectResponse, error)
 	mustEmbedUnimplementedExternalSubjectsServer()
 }

@@ -37,22 +37,33 @@ const (
 // Manages grants.
 type GrantsClient interface {
 	// Grants a role to a subject on a scope.
+	// Errors: `ROLE_NOT_FOUND` or `GRANT_EXISTS`; `ENDS_BEFORE_START` or `ENDS_IN_THE_PAST` for an invalid end;
+	// `ROLE_ELEVATED_ONLY`, `ROLES_SEPARATED`, `NOT_FOR_GROUPS` or `CONTRACT_ENDED` if policy forbids it.
 	CreateGrant(ctx context.Context, in *CreateGrantRequest, opts ...grpc.CallOption) (*CreateGrantResponse, error)
 	// Returns a grant, even if it has ended.
+	// Errors: `GRANT_NOT_FOUND` if the grant never existed.
 	GetGrant(ctx context.Context, in *GetGrantRequest, opts ...grpc.CallOption) (*GetGrantResponse, error)
 	// Lists grants.
 	ListGrants(ctx context.Context, in *ListGrantsRequest, opts ...grpc.CallOption) (*ListGrantsResponse, error)
 	// Revokes grants. Once it returns, no node allows access because of them.
+	// Errors: `GRANT_NOT_FOUND` if one of them never existed, and `TOO_MANY` if there are too many IDs.
 	RevokeGrants(ctx context.Context, in *RevokeGrantsRequest, opts ...grpc.CallOption) (*RevokeGrantsResponse, error)
 	// Atomically revokes every live grant that matches a filter.
+	// Errors: `FILTER_TOO_WIDE` if more grants match than one call may revoke.
 	RevokeGrantsByFilter(ctx context.Context, in *RevokeGrantsByFilterRequest, opts ...grpc.CallOption) (*RevokeGrantsByFilterResponse, error)
 	// Extends a grant that came from an access request, measured from now.
+	// Errors: `GRANT_NOT_FOUND`, `GRANT_ENDED`, `NOT_HOLDER` or `LOCKED`; `NO_SUCH_TERM` if it is not renewable,
+	// `RENEWED_OUT` at its maximum duration, and `RENEWAL_PENDING` while a renewal awaits review.
 	RenewGrant(ctx context.Context, in *RenewGrantRequest, opts ...grpc.CallOption) (*RenewGrantResponse, error)
 	// Sends a keep-alive for a grant, so that it does not lapse.
+	// Errors: `GRANT_NOT_FOUND`, `GRANT_ENDED`, `NOT_HOLDER` or `LOCKED`; `NO_SUCH_TERM` if it takes no keep-alives.
 	KeepGrantAlive(ctx context.Context, in *KeepGrantAliveRequest, opts ...grpc.CallOption) (*KeepGrantAliveResponse, error)
 	// Relinquishes a grant. Its holder, requester and approvers may call this.
+	// Errors: `GRANT_NOT_FOUND`, `GRANT_ENDED`, or `NOT_HOLDER` if the caller is not a party to the grant.
 	RelinquishGrant(ctx context.Context, in *RelinquishGrantRequest, opts ...grpc.CallOption) (*RelinquishGrantResponse, error)
 	// Records one use of a grant. The last permitted use ends the grant.
+	// Errors: `GRANT_NOT_FOUND`, `GRANT_ENDED`, `NOT_HOLDER` or `LOCKED`; `NO_SUCH_TERM` if the grant has no use limit or
+	// has not started.
 	ConsumeGrant(ctx context.Context, in *ConsumeGrantRequest, opts ...grpc.CallOption) (*ConsumeGrantResponse, error)
 }
 
@@ -161,22 +172,33 @@ func (c *grantsClient) ConsumeGrant(ctx context.Context, in *ConsumeGrantRequest
 // Manages grants.
 type GrantsServer interface {
 	// Grants a role to a subject on a scope.
+	// Errors: `ROLE_NOT_FOUND` or `GRANT_EXISTS`; `ENDS_BEFORE_START` or `ENDS_IN_THE_PAST` for an invalid end;
+	// `ROLE_ELEVATED_ONLY`, `ROLES_SEPARATED`, `NOT_FOR_GROUPS` or `CONTRACT_ENDED` if policy forbids it.
 	CreateGrant(context.Context, *CreateGrantRequest) (*CreateGrantResponse, error)
 	// Returns a grant, even if it has ended.
+	// Errors: `GRANT_NOT_FOUND` if the grant never existed.
 	GetGrant(context.Context, *GetGrantRequest) (*GetGrantResponse, error)
 	// Lists grants.
 	ListGrants(context.Context, *ListGrantsRequest) (*ListGrantsResponse, error)
 	// Revokes grants. Once it returns, no node allows access because of them.
+	// Errors: `GRANT_NOT_FOUND` if one of them never existed, and `TOO_MANY` if there are too many IDs.
 	RevokeGrants(context.Context, *RevokeGrantsRequest) (*RevokeGrantsResponse, error)
 	// Atomically revokes every live grant that matches a filter.
+	// Errors: `FILTER_TOO_WIDE` if more grants match than one call may revoke.
 	RevokeGrantsByFilter(context.Context, *RevokeGrantsByFilterRequest) (*RevokeGrantsByFilterResponse, error)
 	// Extends a grant that came from an access request, measured from now.
+	// Errors: `GRANT_NOT_FOUND`, `GRANT_ENDED`, `NOT_HOLDER` or `LOCKED`; `NO_SUCH_TERM` if it is not renewable,
+	// `RENEWED_OUT` at its maximum duration, and `RENEWAL_PENDING` while a renewal awaits review.
 	RenewGrant(context.Context, *RenewGrantRequest) (*RenewGrantResponse, error)
 	// Sends a keep-alive for a grant, so that it does not lapse.
+	// Errors: `GRANT_NOT_FOUND`, `GRANT_ENDED`, `NOT_HOLDER` or `LOCKED`; `NO_SUCH_TERM` if it takes no keep-alives.
 	KeepGrantAlive(context.Context, *KeepGrantAliveRequest) (*KeepGrantAliveResponse, error)
 	// Relinquishes a grant. Its holder, requester and approvers may call this.
+	// Errors: `GRANT_NOT_FOUND`, `GRANT_ENDED`, or `NOT_HOLDER` if the caller is not a party to the grant.
 	RelinquishGrant(context.Context, *RelinquishGrantRequest) (*RelinquishGrantResponse, error)
 	// Records one use of a grant. The last permitted use ends the grant.
+	// Errors: `GRANT_NOT_FOUND`, `GRANT_ENDED`, `NOT_HOLDER` or `LOCKED`; `NO_SUCH_TERM` if the grant has no use limit or
+	// has not started.
 	ConsumeGrant(context.Context, *ConsumeGrantRequest) (*ConsumeGrantResponse, error)
 	mustEmbedUnimplementedGrantsServer()
 }

@@ -346,7 +346,7 @@ type Transmitter struct {
 	// Its public keys, as a JSON Web Key Set.
 	Jwks string `protobuf:"bytes,5,opt,name=jwks,proto3" json:"jwks,omitempty"`
 	// How the subject of an event maps to an object: a template, or `scim` to find a provisioned user. Defaults to `user:{sub}`.
-	// Append ` from ISSUER…` if subjects have another `iss` than the tokens (cluster version 10).
+	// Append ` from ISSUER…` if subjects have another `iss` than the tokens.
 	Subject string `protobuf:"bytes,6,opt,name=subject,proto3" json:"subject,omitempty"`
 	// What each type of event does, as `EVENT=ACTION,ACTION`. Defaults to rules for sessions, credentials, accounts and risk.
 	Rules []string `protobuf:"bytes,7,rep,name=rules,proto3" json:"rules,omitempty"`

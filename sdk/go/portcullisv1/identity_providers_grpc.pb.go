@@ -34,12 +34,15 @@ const (
 // Signals. Both protocols are served over HTTP.
 type IdentityProvidersClient interface {
 	// Enables, changes or disables SCIM. Users, groups and their access are kept.
+	// Errors: `PROVIDER_OF_SYSTEM` in the tenant `system`.
 	SetScim(ctx context.Context, in *SetScimRequest, opts ...grpc.CallOption) (*SetScimResponse, error)
 	// Returns the SCIM settings, and the number of users and groups.
 	GetScim(ctx context.Context, in *GetScimRequest, opts ...grpc.CallOption) (*GetScimResponse, error)
 	// Creates or replaces a transmitter of security events.
+	// Errors: `PROVIDER_OF_SYSTEM` in the tenant `system`, and `TOO_MANY` at the limit of transmitters.
 	SetTransmitter(ctx context.Context, in *SetTransmitterRequest, opts ...grpc.CallOption) (*SetTransmitterResponse, error)
 	// Deletes a transmitter. Once it returns, no node applies an event of it.
+	// Errors: `TRANSMITTER_NOT_FOUND` if the transmitter does not exist.
 	DeleteTransmitter(ctx context.Context, in *DeleteTransmitterRequest, opts ...grpc.CallOption) (*DeleteTransmitterResponse, error)
 	// Lists the transmitters.
 	ListTransmitters(ctx context.Context, in *ListTransmittersRequest, opts ...grpc.CallOption) (*ListTransmittersResponse, error)
@@ -111,12 +114,15 @@ func (c *identityProvidersClient) ListTransmitters(ctx context.Context, in *List
 // Signals. Both protocols are served over HTTP.
 type IdentityProvidersServer interface {
 	// Enables, changes or disables SCIM. Users, groups and their access are kept.
+	// Errors: `PROVIDER_OF_SYSTEM` in the tenant `system`.
 	SetScim(context.Context, *SetScimRequest) (*SetScimResponse, error)
 	// Returns the SCIM settings, and the number of users and groups.
 	GetScim(context.Context, *GetScimRequest) (*GetScimResponse, error)
 	// Creates or replaces a transmitter of security events.
+	// Errors: `PROVIDER_OF_SYSTEM` in the tenant `system`, and `TOO_MANY` at the limit of transmitters.
 	SetTransmitter(context.Context, *SetTransmitterRequest) (*SetTransmitterResponse, error)
 	// Deletes a transmitter. Once it returns, no node applies an event of it.
+	// Errors: `TRANSMITTER_NOT_FOUND` if the transmitter does not exist.
 	DeleteTransmitter(context.Context, *DeleteTransmitterRequest) (*DeleteTransmitterResponse, error)
 	// Lists the transmitters.
 	ListTransmitters(context.Context, *ListTransmittersRequest) (*ListTransmittersResponse, error)

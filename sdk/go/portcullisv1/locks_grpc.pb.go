@@ -33,12 +33,16 @@ const (
 // Manages locks, which deny access regardless of grants and relationships.
 type LocksClient interface {
 	// Locks a subject or an object. Once it returns, no node allows access that the lock covers.
+	// Errors: `LOCK_EXISTS`, `TOO_MANY_LOCKS` or `ENDS_IN_THE_PAST`; `LOCK_ON_GRANTS` if the target is computed from
+	// grants, and `LAST_ADMINISTRATOR` if it would lock out every administrator.
 	CreateLock(ctx context.Context, in *CreateLockRequest, opts ...grpc.CallOption) (*CreateLockResponse, error)
 	// Returns a lock.
+	// Errors: `LOCK_NOT_FOUND` if the lock does not exist or has expired.
 	GetLock(ctx context.Context, in *GetLockRequest, opts ...grpc.CallOption) (*GetLockResponse, error)
 	// Lists locks. Expired locks are deleted and not listed.
 	ListLocks(ctx context.Context, in *ListLocksRequest, opts ...grpc.CallOption) (*ListLocksResponse, error)
 	// Deletes a lock before it expires. Nothing else changes: checks are evaluated as if the lock had never existed.
+	// Errors: `LOCK_NOT_FOUND`, or `OWN_RESTRICTION` if the lock covers the caller.
 	DeleteLock(ctx context.Context, in *DeleteLockRequest, opts ...grpc.CallOption) (*DeleteLockResponse, error)
 	// Says what a lock, a deactivation or a block on a name covers, whether or not one exists, and which other names may have been
 	// meant. The texts are for people, and may change.
@@ -110,12 +114,16 @@ func (c *locksClient) GetCoverage(ctx context.Context, in *GetCoverageRequest, o
 // Manages locks, which deny access regardless of grants and relationships.
 type LocksServer interface {
 	// Locks a subject or an object. Once it returns, no node allows access that the lock covers.
+	// Errors: `LOCK_EXISTS`, `TOO_MANY_LOCKS` or `ENDS_IN_THE_PAST`; `LOCK_ON_GRANTS` if the target is computed from
+	// grants, and `LAST_ADMINISTRATOR` if it would lock out every administrator.
 	CreateLock(context.Context, *CreateLockRequest) (*CreateLockResponse, error)
 	// Returns a lock.
+	// Errors: `LOCK_NOT_FOUND` if the lock does not exist or has expired.
 	GetLock(context.Context, *GetLockRequest) (*GetLockResponse, error)
 	// Lists locks. Expired locks are deleted and not listed.
 	ListLocks(context.Context, *ListLocksRequest) (*ListLocksResponse, error)
 	// Deletes a lock before it expires. Nothing else changes: checks are evaluated as if the lock had never existed.
+	// Errors: `LOCK_NOT_FOUND`, or `OWN_RESTRICTION` if the lock covers the caller.
 	DeleteLock(context.Context, *DeleteLockRequest) (*DeleteLockResponse, error)
 	// Says what a lock, a deactivation or a block on a name covers, whether or not one exists, and which other names may have been
 	// meant. The texts are for people, and may change.

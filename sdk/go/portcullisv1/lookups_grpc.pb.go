@@ -30,8 +30,10 @@ const (
 // Looks up resources and subjects, with every option.
 type LookupsClient interface {
 	// Like `Authorization.LookupResources`, but can be limited to a scope, and can validate its types.
+	// Errors: those of `LookupResources`. With `strict`, also `TYPE_NOT_FOUND` and `RELATION_NOT_FOUND`.
 	ListResources(ctx context.Context, in *ListResourcesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LookupResourcesResponse], error)
 	// Like `Authorization.LookupSubjects`, but can validate its types.
+	// Errors: those of `LookupSubjects`. With `strict`, also `TYPE_NOT_FOUND` and `RELATION_NOT_FOUND`.
 	ListSubjects(ctx context.Context, in *ListSubjectsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LookupSubjectsResponse], error)
 }
 
@@ -88,8 +90,10 @@ type Lookups_ListSubjectsClient = grpc.ServerStreamingClient[LookupSubjectsRespo
 // Looks up resources and subjects, with every option.
 type LookupsServer interface {
 	// Like `Authorization.LookupResources`, but can be limited to a scope, and can validate its types.
+	// Errors: those of `LookupResources`. With `strict`, also `TYPE_NOT_FOUND` and `RELATION_NOT_FOUND`.
 	ListResources(*ListResourcesRequest, grpc.ServerStreamingServer[LookupResourcesResponse]) error
 	// Like `Authorization.LookupSubjects`, but can validate its types.
+	// Errors: those of `LookupSubjects`. With `strict`, also `TYPE_NOT_FOUND` and `RELATION_NOT_FOUND`.
 	ListSubjects(*ListSubjectsRequest, grpc.ServerStreamingServer[LookupSubjectsResponse]) error
 	mustEmbedUnimplementedLookupsServer()
 }

@@ -35,13 +35,19 @@ type OffboardingClient interface {
 	// Deactivates a subject and ends its grants, relationships, pending requests, approvals and rights over the tenant. If the
 	// caller administers the cluster, the subject's API keys, tokens and certificates end too. Relationships through which a lock covers
 	// others remain. Safe to repeat.
+	// Errors: `PERMISSION_DENIED` if the subject is the caller, and `LAST_ADMINISTRATOR` if the cluster would be left
+	// without an administrator.
 	OffboardSubject(ctx context.Context, in *OffboardSubjectRequest, opts ...grpc.CallOption) (*OffboardSubjectResponse, error)
 	// Denies all access by a subject and deletes nothing. Once it returns, no node allows the subject anything in the tenant. An
 	// existing deactivation is returned unchanged, unless SCIM placed it: that one is replaced, so that SCIM cannot lift it.
+	// Errors: `LAST_ADMINISTRATOR` if the cluster would be left without an administrator.
 	DeactivateSubject(ctx context.Context, in *DeactivateSubjectRequest, opts ...grpc.CallOption) (*DeactivateSubjectResponse, error)
 	// Lifts a deactivation. The subject's remaining grants and relationships apply again, as do wildcards.
+	// Errors: `DEACTIVATION_NOT_FOUND`, `OWN_RESTRICTION` if the subject is the caller, or `SCIM_USER_INACTIVE` while it
+	// is inactive in the identity provider.
 	ReactivateSubject(ctx context.Context, in *ReactivateSubjectRequest, opts ...grpc.CallOption) (*ReactivateSubjectResponse, error)
 	// Returns a subject's deactivation.
+	// Errors: `DEACTIVATION_NOT_FOUND` if the subject is not deactivated.
 	GetDeactivation(ctx context.Context, in *GetDeactivationRequest, opts ...grpc.CallOption) (*GetDeactivationResponse, error)
 	// Lists deactivations.
 	ListDeactivations(ctx context.Context, in *ListDeactivationsRequest, opts ...grpc.CallOption) (*ListDeactivationsResponse, error)
@@ -114,13 +120,19 @@ type OffboardingServer interface {
 	// Deactivates a subject and ends its grants, relationships, pending requests, approvals and rights over the tenant. If the
 	// caller administers the cluster, the subject's API keys, tokens and certificates end too. Relationships through which a lock covers
 	// others remain. Safe to repeat.
+	// Errors: `PERMISSION_DENIED` if the subject is the caller, and `LAST_ADMINISTRATOR` if the cluster would be left
+	// without an administrator.
 	OffboardSubject(context.Context, *OffboardSubjectRequest) (*OffboardSubjectResponse, error)
 	// Denies all access by a subject and deletes nothing. Once it returns, no node allows the subject anything in the tenant. An
 	// existing deactivation is returned unchanged, unless SCIM placed it: that one is replaced, so that SCIM cannot lift it.
+	// Errors: `LAST_ADMINISTRATOR` if the cluster would be left without an administrator.
 	DeactivateSubject(context.Context, *DeactivateSubjectRequest) (*DeactivateSubjectResponse, error)
 	// Lifts a deactivation. The subject's remaining grants and relationships apply again, as do wildcards.
+	// Errors: `DEACTIVATION_NOT_FOUND`, `OWN_RESTRICTION` if the subject is the caller, or `SCIM_USER_INACTIVE` while it
+	// is inactive in the identity provider.
 	ReactivateSubject(context.Context, *ReactivateSubjectRequest) (*ReactivateSubjectResponse, error)
 	// Returns a subject's deactivation.
+	// Errors: `DEACTIVATION_NOT_FOUND` if the subject is not deactivated.
 	GetDeactivation(context.Context, *GetDeactivationRequest) (*GetDeactivationResponse, error)
 	// Lists deactivations.
 	ListDeactivations(context.Context, *ListDeactivationsRequest) (*ListDeactivationsResponse, error)

@@ -27,7 +27,7 @@ type OnConflict int32
 const (
 	// The same as `ON_CONFLICT_SKIP`.
 	OnConflict_ON_CONFLICT_UNSPECIFIED OnConflict = 0
-	// Keeps the existing relationship, with its caveat and expiration. Requires cluster version 9.
+	// Keeps the existing relationship, with its caveat and expiration.
 	OnConflict_ON_CONFLICT_SKIP OnConflict = 1
 	// Replaces the existing caveat and expiration with those given, or removes them if none are given.
 	OnConflict_ON_CONFLICT_TOUCH OnConflict = 2
@@ -608,7 +608,7 @@ type WriteRelationshipsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant. Defaults to `default`.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// The updates, applied in order: as many as fit in a request of 4 MiB, or 1,000 before cluster version 12.
+	// The updates, applied in order: as many as fit in a request of 4 MiB.
 	Updates []*RelationshipUpdate `protobuf:"bytes,2,rep,name=updates,proto3" json:"updates,omitempty"`
 	// Write options, such as the reason, idempotency key and preconditions.
 	Options       *WriteOptions `protobuf:"bytes,3,opt,name=options,proto3" json:"options,omitempty"`
@@ -1334,9 +1334,7 @@ type ClassifyUpdatesResponse struct {
 	// The impact of each update, in order.
 	Impacts []Impact `protobuf:"varint,1,rep,packed,name=impacts,proto3,enum=portcullis.v1.Impact" json:"impacts,omitempty"`
 	// A log position that the answer is at least as fresh as.
-	Position *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
-	// The most updates that `WriteRelationships` takes, or 0 if only the size of its request limits them.
-	UpdatesMax    uint64 `protobuf:"varint,3,opt,name=updates_max,json=updatesMax,proto3" json:"updates_max,omitempty"`
+	Position      *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1383,13 +1381,6 @@ func (x *ClassifyUpdatesResponse) GetPosition() *Position {
 		return x.Position
 	}
 	return nil
-}
-
-func (x *ClassifyUpdatesResponse) GetUpdatesMax() uint64 {
-	if x != nil {
-		return x.UpdatesMax
-	}
-	return 0
 }
 
 // The request for `Relationships.ReadRelationships`.
@@ -1621,12 +1612,10 @@ const file_portcullis_v1_relationships_proto_rawDesc = "" +
 	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"m\n" +
 	"\x16ClassifyUpdatesRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12;\n" +
-	"\aupdates\x18\x02 \x03(\v2!.portcullis.v1.RelationshipUpdateR\aupdates\"\xa0\x01\n" +
+	"\aupdates\x18\x02 \x03(\v2!.portcullis.v1.RelationshipUpdateR\aupdates\"\x85\x01\n" +
 	"\x17ClassifyUpdatesResponse\x12/\n" +
 	"\aimpacts\x18\x01 \x03(\x0e2\x15.portcullis.v1.ImpactR\aimpacts\x123\n" +
-	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\x12\x1f\n" +
-	"\vupdates_max\x18\x03 \x01(\x04R\n" +
-	"updatesMax\"\xe7\x01\n" +
+	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bpositionJ\x04\b\x03\x10\x04\"\xe7\x01\n" +
 	"\x18ReadRelationshipsRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x129\n" +
 	"\x06filter\x18\x02 \x01(\v2!.portcullis.v1.RelationshipFilterR\x06filter\x12<\n" +

@@ -38,21 +38,29 @@ const (
 // Writes and reads relationships between resources and subjects.
 type RelationshipsClient interface {
 	// Atomically creates, touches and deletes relationships.
+	// Errors: `RELATIONSHIP_EXISTS` if a relationship to create exists, and the schema errors.
 	WriteRelationships(ctx context.Context, in *WriteRelationshipsRequest, opts ...grpc.CallOption) (*WriteRelationshipsResponse, error)
 	// Atomically deletes all relationships that match a filter, or optionally up to a limit per call.
+	// Errors: `FILTER_TOO_WIDE` if too many match, and `TYPE_NOT_FOUND`, `RELATION_NOT_FOUND` or `SCHEMA_REQUIRED` if the
+	// filter does not fit the schema.
 	DeleteRelationships(ctx context.Context, in *DeleteRelationshipsRequest, opts ...grpc.CallOption) (*DeleteRelationshipsResponse, error)
-	// Atomically makes the given subjects the only ones in a relation of a resource. Requires cluster version 10.
+	// Atomically makes the given subjects the only ones in a relation of a resource.
+	// Errors: those of `WriteRelationships`, and `FILTER_TOO_WIDE` if too many would be deleted.
 	ReplaceSubjects(ctx context.Context, in *ReplaceSubjectsRequest, opts ...grpc.CallOption) (*ReplaceSubjectsResponse, error)
 	// Atomically deletes every relationship, and revokes every grant, that names an object or one of its usersets on
-	// either side. Refused while a lock covers others through the object. Requires cluster version 10.
+	// either side. Refused while a lock covers others through the object.
+	// Errors: `FILTER_TOO_WIDE` if there are too many, and `TYPE_NOT_FOUND` if there are none and the schema lacks the
+	// type.
 	DeleteObject(ctx context.Context, in *DeleteObjectRequest, opts ...grpc.CallOption) (*DeleteObjectResponse, error)
 	// Says whether each update would give access, take it away, or may do both. Writes nothing. A change that needs several
 	// writes never allows what neither end state allows in this order: what takes, all that does both in one write, what gives.
 	ClassifyUpdates(ctx context.Context, in *ClassifyUpdatesRequest, opts ...grpc.CallOption) (*ClassifyUpdatesResponse, error)
 	// Returns a precondition that holds until the same name is acquired again. A process that sends it with each write cannot
 	// overwrite its successor's changes with a delayed one.
+	// Errors: `TOO_MANY` if the tenant has too many names, and `ROLE_EXISTS` if the name's role is not empty.
 	AcquireFencingToken(ctx context.Context, in *AcquireFencingTokenRequest, opts ...grpc.CallOption) (*AcquireFencingTokenResponse, error)
 	// Lists the relationships that match a filter.
+	// Errors: `REVISION_NOT_RETAINED` if the requested revision is older than the retained history.
 	ReadRelationships(ctx context.Context, in *ReadRelationshipsRequest, opts ...grpc.CallOption) (*ReadRelationshipsResponse, error)
 	// Touches a stream of relationships in batches of 1,000, and streams back the progress. Each batch is atomic, several
 	// batches are in flight at once, and written batches remain if a later one fails. Send each relationship only once:
@@ -61,6 +69,7 @@ type RelationshipsClient interface {
 	// Like `ImportRelationships`, with a choice of what happens to existing relationships, and with a mode that only validates.
 	LoadRelationships(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[LoadRelationshipsRequest, ImportRelationshipsResponse], error)
 	// Streams all relationships that match a filter, as of a single revision.
+	// Errors: `REVISION_NOT_RETAINED` if the requested revision is older than the retained history.
 	ExportRelationships(ctx context.Context, in *ExportRelationshipsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportRelationshipsResponse], error)
 }
 
@@ -194,21 +203,29 @@ type Relationships_ExportRelationshipsClient = grpc.ServerStreamingClient[Export
 // Writes and reads relationships between resources and subjects.
 type RelationshipsServer interface {
 	// Atomically creates, touches and deletes relationships.
+	// Errors: `RELATIONSHIP_EXISTS` if a relationship to create exists, and the schema errors.
 	WriteRelationships(context.Context, *WriteRelationshipsRequest) (*WriteRelationshipsResponse, error)
 	// Atomically deletes all relationships that match a filter, or optionally up to a limit per call.
+	// Errors: `FILTER_TOO_WIDE` if too many match, and `TYPE_NOT_FOUND`, `RELATION_NOT_FOUND` or `SCHEMA_REQUIRED` if the
+	// filter does not fit the schema.
 	DeleteRelationships(context.Context, *DeleteRelationshipsRequest) (*DeleteRelationshipsResponse, error)
-	// Atomically makes the given subjects the only ones in a relation of a resource. Requires cluster version 10.
+	// Atomically makes the given subjects the only ones in a relation of a resource.
+	// Errors: those of `WriteRelationships`, and `FILTER_TOO_WIDE` if too many would be deleted.
 	ReplaceSubjects(context.Context, *ReplaceSubjectsRequest) (*ReplaceSubjectsResponse, error)
 	// Atomically deletes every relationship, and revokes every grant, that names an object or one of its usersets on
-	// either side. Refused while a lock covers others through the object. Requires cluster version 10.
+	// either side. Refused while a lock covers others through the object.
+	// Errors: `FILTER_TOO_WIDE` if there are too many, and `TYPE_NOT_FOUND` if there are none and the schema lacks the
+	// type.
 	DeleteObject(context.Context, *DeleteObjectRequest) (*DeleteObjectResponse, error)
 	// Says whether each update would give access, take it away, or may do both. Writes nothing. A change that needs several
 	// writes never allows what neither end state allows in this order: what takes, all that does both in one write, what gives.
 	ClassifyUpdates(context.Context, *ClassifyUpdatesRequest) (*ClassifyUpdatesResponse, error)
 	// Returns a precondition that holds until the same name is acquired again. A process that sends it with each write cannot
 	// overwrite its successor's changes with a delayed one.
+	// Errors: `TOO_MANY` if the tenant has too many names, and `ROLE_EXISTS` if the name's role is not empty.
 	AcquireFencingToken(context.Context, *AcquireFencingTokenRequest) (*AcquireFencingTokenResponse, error)
 	// Lists the relationships that match a filter.
+	// Errors: `REVISION_NOT_RETAINED` if the requested revision is older than the retained history.
 	ReadRelationships(context.Context, *ReadRelationshipsRequest) (*ReadRelationshipsResponse, error)
 	// Touches a stream of relationships in batches of 1,000, and streams back the progress. Each batch is atomic, several
 	// batches are in flight at once, and written batches remain if a later one fails. Send each relationship only once:
@@ -217,6 +234,7 @@ type RelationshipsServer interface {
 	// Like `ImportRelationships`, with a choice of what happens to existing relationships, and with a mode that only validates.
 	LoadRelationships(grpc.BidiStreamingServer[LoadRelationshipsRequest, ImportRelationshipsResponse]) error
 	// Streams all relationships that match a filter, as of a single revision.
+	// Errors: `REVISION_NOT_RETAINED` if the requested revision is older than the retained history.
 	ExportRelationships(*ExportRelationshipsRequest, grpc.ServerStreamingServer[ExportRelationshipsResponse]) error
 	mustEmbedUnimplementedRelationshipsServer()
 }

@@ -35,6 +35,7 @@ type ReportsClient interface {
 	// Lists records that grant nothing or cannot be used because they refer to something missing.
 	ReportOrphans(ctx context.Context, in *ReportOrphansRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReportFindingsResponse], error)
 	// Lists all permissions of a subject, or all subjects with access to a resource. Also needs the `check` permission.
+	// Errors: `TYPE_NOT_FOUND` if the schema lacks a requested type.
 	ReportAccess(ctx context.Context, in *ReportAccessRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReportAccessResponse], error)
 }
 
@@ -114,6 +115,7 @@ type ReportsServer interface {
 	// Lists records that grant nothing or cannot be used because they refer to something missing.
 	ReportOrphans(*ReportOrphansRequest, grpc.ServerStreamingServer[ReportFindingsResponse]) error
 	// Lists all permissions of a subject, or all subjects with access to a resource. Also needs the `check` permission.
+	// Errors: `TYPE_NOT_FOUND` if the schema lacks a requested type.
 	ReportAccess(*ReportAccessRequest, grpc.ServerStreamingServer[ReportAccessResponse]) error
 	mustEmbedUnimplementedReportsServer()
 }

@@ -32,12 +32,15 @@ const (
 // Manages risk scores, which an external system assigns to subjects and caveats read as `subject_risk`.
 type RiskScoresClient interface {
 	// Sets the risk score of a subject, replacing any previous score. Once it returns, no node uses the previous score.
+	// Errors: `OWN_RESTRICTION` if the caller lowers its own score, or sets its own first one.
 	SetRiskScore(ctx context.Context, in *SetRiskScoreRequest, opts ...grpc.CallOption) (*SetRiskScoreResponse, error)
 	// Returns the risk score of a subject.
+	// Errors: `RISK_SCORE_NOT_FOUND` if the subject has none.
 	GetRiskScore(ctx context.Context, in *GetRiskScoreRequest, opts ...grpc.CallOption) (*GetRiskScoreResponse, error)
 	// Lists risk scores.
 	ListRiskScores(ctx context.Context, in *ListRiskScoresRequest, opts ...grpc.CallOption) (*ListRiskScoresResponse, error)
 	// Deletes the risk score of a subject, so that its risk is unknown.
+	// Errors: `RISK_SCORE_NOT_FOUND`, or `OWN_RESTRICTION` if the subject is the caller.
 	DeleteRiskScore(ctx context.Context, in *DeleteRiskScoreRequest, opts ...grpc.CallOption) (*DeleteRiskScoreResponse, error)
 }
 
@@ -96,12 +99,15 @@ func (c *riskScoresClient) DeleteRiskScore(ctx context.Context, in *DeleteRiskSc
 // Manages risk scores, which an external system assigns to subjects and caveats read as `subject_risk`.
 type RiskScoresServer interface {
 	// Sets the risk score of a subject, replacing any previous score. Once it returns, no node uses the previous score.
+	// Errors: `OWN_RESTRICTION` if the caller lowers its own score, or sets its own first one.
 	SetRiskScore(context.Context, *SetRiskScoreRequest) (*SetRiskScoreResponse, error)
 	// Returns the risk score of a subject.
+	// Errors: `RISK_SCORE_NOT_FOUND` if the subject has none.
 	GetRiskScore(context.Context, *GetRiskScoreRequest) (*GetRiskScoreResponse, error)
 	// Lists risk scores.
 	ListRiskScores(context.Context, *ListRiskScoresRequest) (*ListRiskScoresResponse, error)
 	// Deletes the risk score of a subject, so that its risk is unknown.
+	// Errors: `RISK_SCORE_NOT_FOUND`, or `OWN_RESTRICTION` if the subject is the caller.
 	DeleteRiskScore(context.Context, *DeleteRiskScoreRequest) (*DeleteRiskScoreResponse, error)
 	mustEmbedUnimplementedRiskScoresServer()
 }

@@ -33,14 +33,21 @@ const (
 // Manages roles.
 type RolesClient interface {
 	// Creates a role.
+	// Errors: `ROLE_EXISTS` if the ID is taken. `ROLE_NOT_FOUND`, `ROLE_ELEVATED_ONLY`, `INHERITANCE_CYCLE` or
+	// `INHERITANCE_TOO_DEEP` if a role cannot be inherited.
 	CreateRole(ctx context.Context, in *CreateRoleRequest, opts ...grpc.CallOption) (*CreateRoleResponse, error)
 	// Returns a role.
+	// Errors: `ROLE_NOT_FOUND` if the role does not exist.
 	GetRole(ctx context.Context, in *GetRoleRequest, opts ...grpc.CallOption) (*GetRoleResponse, error)
 	// Lists roles.
 	ListRoles(ctx context.Context, in *ListRolesRequest, opts ...grpc.CallOption) (*ListRolesResponse, error)
 	// Atomically changes some fields of a role and keeps the others. The change affects every grant of the role.
+	// Errors: `ROLE_NOT_FOUND`, `ROLE_BUILT_IN`, `NOT_IN_ROLE` if it removes an item that the role does not list
+	// directly, `ROLES_SEPARATED` if the change breaks a separation of duties, and the inheritance errors of
+	// `CreateRole`.
 	EditRole(ctx context.Context, in *EditRoleRequest, opts ...grpc.CallOption) (*EditRoleResponse, error)
 	// Deletes a role. Fails if a live grant or another role uses it.
+	// Errors: `ROLE_NOT_FOUND`, `ROLE_BUILT_IN`, or `ROLE_IN_USE` while live grants or other roles use it.
 	DeleteRole(ctx context.Context, in *DeleteRoleRequest, opts ...grpc.CallOption) (*DeleteRoleResponse, error)
 }
 
@@ -109,14 +116,21 @@ func (c *rolesClient) DeleteRole(ctx context.Context, in *DeleteRoleRequest, opt
 // Manages roles.
 type RolesServer interface {
 	// Creates a role.
+	// Errors: `ROLE_EXISTS` if the ID is taken. `ROLE_NOT_FOUND`, `ROLE_ELEVATED_ONLY`, `INHERITANCE_CYCLE` or
+	// `INHERITANCE_TOO_DEEP` if a role cannot be inherited.
 	CreateRole(context.Context, *CreateRoleRequest) (*CreateRoleResponse, error)
 	// Returns a role.
+	// Errors: `ROLE_NOT_FOUND` if the role does not exist.
 	GetRole(context.Context, *GetRoleRequest) (*GetRoleResponse, error)
 	// Lists roles.
 	ListRoles(context.Context, *ListRolesRequest) (*ListRolesResponse, error)
 	// Atomically changes some fields of a role and keeps the others. The change affects every grant of the role.
+	// Errors: `ROLE_NOT_FOUND`, `ROLE_BUILT_IN`, `NOT_IN_ROLE` if it removes an item that the role does not list
+	// directly, `ROLES_SEPARATED` if the change breaks a separation of duties, and the inheritance errors of
+	// `CreateRole`.
 	EditRole(context.Context, *EditRoleRequest) (*EditRoleResponse, error)
 	// Deletes a role. Fails if a live grant or another role uses it.
+	// Errors: `ROLE_NOT_FOUND`, `ROLE_BUILT_IN`, or `ROLE_IN_USE` while live grants or other roles use it.
 	DeleteRole(context.Context, *DeleteRoleRequest) (*DeleteRoleResponse, error)
 	mustEmbedUnimplementedRolesServer()
 }

@@ -30,6 +30,8 @@ const (
 // Manages route rules, which map the requests at a gateway to permissions on resources.
 type RoutesClient interface {
 	// Writes and deletes route rules in one step. Once it returns, no node allows a request by the previous rules.
+	// Errors: `ROUTE_NOT_FOUND` if a rule to delete does not exist, `ROUTE_CONFLICT` if two would have the same host,
+	// method and path, and `TOO_MANY` at the limit of rules.
 	WriteRoutes(ctx context.Context, in *WriteRoutesRequest, opts ...grpc.CallOption) (*WriteRoutesResponse, error)
 	// Lists all route rules of a tenant, of which there are at most 1,000.
 	ListRoutes(ctx context.Context, in *ListRoutesRequest, opts ...grpc.CallOption) (*ListRoutesResponse, error)
@@ -70,6 +72,8 @@ func (c *routesClient) ListRoutes(ctx context.Context, in *ListRoutesRequest, op
 // Manages route rules, which map the requests at a gateway to permissions on resources.
 type RoutesServer interface {
 	// Writes and deletes route rules in one step. Once it returns, no node allows a request by the previous rules.
+	// Errors: `ROUTE_NOT_FOUND` if a rule to delete does not exist, `ROUTE_CONFLICT` if two would have the same host,
+	// method and path, and `TOO_MANY` at the limit of rules.
 	WriteRoutes(context.Context, *WriteRoutesRequest) (*WriteRoutesResponse, error)
 	// Lists all route rules of a tenant, of which there are at most 1,000.
 	ListRoutes(context.Context, *ListRoutesRequest) (*ListRoutesResponse, error)

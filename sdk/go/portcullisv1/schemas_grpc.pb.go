@@ -32,11 +32,15 @@ const (
 // them. Schemas use the SpiceDB schema language.
 type SchemasClient interface {
 	// Sets or replaces a tenant's schema. Fails if stored relationships would be invalid under the new schema.
+	// Errors: `SCHEMA_INVALID` if it does not compile, `SCHEMA_IN_USE` if it disallows stored relationships or locks, and
+	// `SCHEMA_OF_SYSTEM` in the tenant `system`.
 	WriteSchema(ctx context.Context, in *WriteSchemaRequest, opts ...grpc.CallOption) (*WriteSchemaResponse, error)
 	// Returns the schema of a tenant.
+	// Errors: `SCHEMA_NOT_FOUND` if the tenant has none.
 	ReadSchema(ctx context.Context, in *ReadSchemaRequest, opts ...grpc.CallOption) (*ReadSchemaResponse, error)
 	// Fails as `WriteSchema` would now, changes nothing, and can explain a check as if the schema had been written. Needs the
 	// permissions of that write and, with a check, those of `Explain`.
+	// Errors: those of `WriteSchema` and, with a check, the evaluation errors.
 	ValidateSchema(ctx context.Context, in *ValidateSchemaRequest, opts ...grpc.CallOption) (*ValidateSchemaResponse, error)
 }
 
@@ -86,11 +90,15 @@ func (c *schemasClient) ValidateSchema(ctx context.Context, in *ValidateSchemaRe
 // them. Schemas use the SpiceDB schema language.
 type SchemasServer interface {
 	// Sets or replaces a tenant's schema. Fails if stored relationships would be invalid under the new schema.
+	// Errors: `SCHEMA_INVALID` if it does not compile, `SCHEMA_IN_USE` if it disallows stored relationships or locks, and
+	// `SCHEMA_OF_SYSTEM` in the tenant `system`.
 	WriteSchema(context.Context, *WriteSchemaRequest) (*WriteSchemaResponse, error)
 	// Returns the schema of a tenant.
+	// Errors: `SCHEMA_NOT_FOUND` if the tenant has none.
 	ReadSchema(context.Context, *ReadSchemaRequest) (*ReadSchemaResponse, error)
 	// Fails as `WriteSchema` would now, changes nothing, and can explain a check as if the schema had been written. Needs the
 	// permissions of that write and, with a check, those of `Explain`.
+	// Errors: those of `WriteSchema` and, with a check, the evaluation errors.
 	ValidateSchema(context.Context, *ValidateSchemaRequest) (*ValidateSchemaResponse, error)
 	mustEmbedUnimplementedSchemasServer()
 }

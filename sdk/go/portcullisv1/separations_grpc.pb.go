@@ -31,10 +31,13 @@ const (
 // Manages separation-of-duty constraints, which limit how many roles of a set one subject may hold.
 type SeparationsClient interface {
 	// Creates a separation-of-duty constraint. Fails if a subject already violates it.
+	// Errors: `SEPARATION_EXISTS` or `ROLE_NOT_FOUND`; `SEPARATION_INVALID` if it allows all of its roles or none;
+	// `ROLES_SEPARATED` or `NOT_FOR_GROUPS` if existing grants break it.
 	CreateSeparation(ctx context.Context, in *CreateSeparationRequest, opts ...grpc.CallOption) (*CreateSeparationResponse, error)
 	// Lists separation-of-duty constraints.
 	ListSeparations(ctx context.Context, in *ListSeparationsRequest, opts ...grpc.CallOption) (*ListSeparationsResponse, error)
 	// Deletes a separation-of-duty constraint.
+	// Errors: `SEPARATION_NOT_FOUND`, or `OWN_RESTRICTION` if the rule restricts the caller.
 	DeleteSeparation(ctx context.Context, in *DeleteSeparationRequest, opts ...grpc.CallOption) (*DeleteSeparationResponse, error)
 }
 
@@ -83,10 +86,13 @@ func (c *separationsClient) DeleteSeparation(ctx context.Context, in *DeleteSepa
 // Manages separation-of-duty constraints, which limit how many roles of a set one subject may hold.
 type SeparationsServer interface {
 	// Creates a separation-of-duty constraint. Fails if a subject already violates it.
+	// Errors: `SEPARATION_EXISTS` or `ROLE_NOT_FOUND`; `SEPARATION_INVALID` if it allows all of its roles or none;
+	// `ROLES_SEPARATED` or `NOT_FOR_GROUPS` if existing grants break it.
 	CreateSeparation(context.Context, *CreateSeparationRequest) (*CreateSeparationResponse, error)
 	// Lists separation-of-duty constraints.
 	ListSeparations(context.Context, *ListSeparationsRequest) (*ListSeparationsResponse, error)
 	// Deletes a separation-of-duty constraint.
+	// Errors: `SEPARATION_NOT_FOUND`, or `OWN_RESTRICTION` if the rule restricts the caller.
 	DeleteSeparation(context.Context, *DeleteSeparationRequest) (*DeleteSeparationResponse, error)
 	mustEmbedUnimplementedSeparationsServer()
 }

@@ -45,30 +45,45 @@ const (
 // go to the root, unless the metadata `portcullis-shard` names another shard.
 type ShardsClient interface {
 	// Creates a shard, and returns when it can take tenants. After a failure, repeat the call or delete the shard.
+	// Errors: `SHARD_EXISTS` if the name has other nodes or regions, `SHARD_INVALID` for a bad name, `SHARD_MEMBERSHIP`
+	// for an unknown node, and `SHARD_FORMING` if one of its nodes does not answer.
 	CreateShard(ctx context.Context, in *CreateShardRequest, opts ...grpc.CallOption) (*CreateShardResponse, error)
 	// Lists all shards, beginning with the root, and all nodes of the cluster.
 	ListShards(ctx context.Context, in *ListShardsRequest, opts ...grpc.CallOption) (*ListShardsResponse, error)
 	// Returns the state of a shard as its own nodes report it. It works while the root is unreachable.
+	// Errors: `SHARD_NOT_FOUND`, `SHARD_FORMING` or `SHARD_UNREACHABLE`.
 	GetShardStatus(ctx context.Context, in *GetShardStatusRequest, opts ...grpc.CallOption) (*GetShardStatusResponse, error)
 	// Deletes a shard that has no tenants. Its nodes delete its data, including its audit log.
+	// Errors: `SHARD_NOT_FOUND`, or `SHARD_NOT_EMPTY` if it has tenants.
 	DeleteShard(ctx context.Context, in *DeleteShardRequest, opts ...grpc.CallOption) (*DeleteShardResponse, error)
 	// Adds a node of the cluster to a shard, or makes a learner a voter. After a failure, repeat the call.
+	// Errors: `SHARD_NOT_FOUND`, `SHARD_FORMING` or `SHARD_UNREACHABLE`; `SHARD_MEMBERSHIP` if the node is unknown, was
+	// removed from the shard, or has not caught up.
 	AddShardNode(ctx context.Context, in *AddShardNodeRequest, opts ...grpc.CallOption) (*AddShardNodeResponse, error)
 	// Removes a node from a shard for good. The node deletes the shard's data. After a failure, repeat the call.
+	// Errors: `SHARD_NOT_FOUND`, `SHARD_FORMING` or `SHARD_UNREACHABLE`; `SHARD_INVALID` for the only voter, and
+	// `SHARD_MEMBERSHIP` if the shard would lose its majority.
 	RemoveShardNode(ctx context.Context, in *RemoveShardNodeRequest, opts ...grpc.CallOption) (*RemoveShardNodeResponse, error)
 	// Refuses all calls of a subject or an API key in one shard, whatever its rights. It works while the root is unreachable.
+	// Errors: `SHARD_NOT_FOUND` or `API_KEY_NOT_FOUND`; `SHARD_INVALID` for the root, and `LAST_ADMINISTRATOR` if no
+	// administrator could remove the block.
 	BlockCaller(ctx context.Context, in *BlockCallerRequest, opts ...grpc.CallOption) (*BlockCallerResponse, error)
 	// Removes a block.
+	// Errors: `SHARD_NOT_FOUND`, or `SHARD_INVALID` for the root.
 	UnblockCaller(ctx context.Context, in *UnblockCallerRequest, opts ...grpc.CallOption) (*UnblockCallerResponse, error)
 	// Returns the shard of each of some tenants. It needs only the root.
 	LocateTenants(ctx context.Context, in *LocateTenantsRequest, opts ...grpc.CallOption) (*LocateTenantsResponse, error)
 	// Starts moving a tenant to another shard, and returns at once. The cluster completes the move by itself. Safe to repeat.
+	// Errors: `TENANT_NOT_FOUND`, `SHARD_NOT_FOUND` or `SHARD_FORMING`; `SHARD_INVALID` for a built-in tenant, and
+	// `MOVE_UNFINISHED` during another move of the tenant.
 	MoveTenant(ctx context.Context, in *MoveTenantRequest, opts ...grpc.CallOption) (*MoveTenantResponse, error)
 	// Asks that a tenant's move be cancelled. If it is too late for that, the move completes.
+	// Errors: `MOVE_NOT_FOUND`.
 	CancelTenantMove(ctx context.Context, in *CancelTenantMoveRequest, opts ...grpc.CallOption) (*CancelTenantMoveResponse, error)
 	// Returns the last move of a tenant, with its progress.
 	GetTenantMove(ctx context.Context, in *GetTenantMoveRequest, opts ...grpc.CallOption) (*GetTenantMoveResponse, error)
 	// Like `Cluster.Join`, for a node that does not become a member of the root. Nodes call this themselves.
+	// Errors: those of `Join`.
 	JoinWithoutRoot(ctx context.Context, in *JoinRequest, opts ...grpc.CallOption) (*JoinResponse, error)
 }
 
@@ -221,30 +236,45 @@ func (c *shardsClient) JoinWithoutRoot(ctx context.Context, in *JoinRequest, opt
 // go to the root, unless the metadata `portcullis-shard` names another shard.
 type ShardsServer interface {
 	// Creates a shard, and returns when it can take tenants. After a failure, repeat the call or delete the shard.
+	// Errors: `SHARD_EXISTS` if the name has other nodes or regions, `SHARD_INVALID` for a bad name, `SHARD_MEMBERSHIP`
+	// for an unknown node, and `SHARD_FORMING` if one of its nodes does not answer.
 	CreateShard(context.Context, *CreateShardRequest) (*CreateShardResponse, error)
 	// Lists all shards, beginning with the root, and all nodes of the cluster.
 	ListShards(context.Context, *ListShardsRequest) (*ListShardsResponse, error)
 	// Returns the state of a shard as its own nodes report it. It works while the root is unreachable.
+	// Errors: `SHARD_NOT_FOUND`, `SHARD_FORMING` or `SHARD_UNREACHABLE`.
 	GetShardStatus(context.Context, *GetShardStatusRequest) (*GetShardStatusResponse, error)
 	// Deletes a shard that has no tenants. Its nodes delete its data, including its audit log.
+	// Errors: `SHARD_NOT_FOUND`, or `SHARD_NOT_EMPTY` if it has tenants.
 	DeleteShard(context.Context, *DeleteShardRequest) (*DeleteShardResponse, error)
 	// Adds a node of the cluster to a shard, or makes a learner a voter. After a failure, repeat the call.
+	// Errors: `SHARD_NOT_FOUND`, `SHARD_FORMING` or `SHARD_UNREACHABLE`; `SHARD_MEMBERSHIP` if the node is unknown, was
+	// removed from the shard, or has not caught up.
 	AddShardNode(context.Context, *AddShardNodeRequest) (*AddShardNodeResponse, error)
 	// Removes a node from a shard for good. The node deletes the shard's data. After a failure, repeat the call.
+	// Errors: `SHARD_NOT_FOUND`, `SHARD_FORMING` or `SHARD_UNREACHABLE`; `SHARD_INVALID` for the only voter, and
+	// `SHARD_MEMBERSHIP` if the shard would lose its majority.
 	RemoveShardNode(context.Context, *RemoveShardNodeRequest) (*RemoveShardNodeResponse, error)
 	// Refuses all calls of a subject or an API key in one shard, whatever its rights. It works while the root is unreachable.
+	// Errors: `SHARD_NOT_FOUND` or `API_KEY_NOT_FOUND`; `SHARD_INVALID` for the root, and `LAST_ADMINISTRATOR` if no
+	// administrator could remove the block.
 	BlockCaller(context.Context, *BlockCallerRequest) (*BlockCallerResponse, error)
 	// Removes a block.
+	// Errors: `SHARD_NOT_FOUND`, or `SHARD_INVALID` for the root.
 	UnblockCaller(context.Context, *UnblockCallerRequest) (*UnblockCallerResponse, error)
 	// Returns the shard of each of some tenants. It needs only the root.
 	LocateTenants(context.Context, *LocateTenantsRequest) (*LocateTenantsResponse, error)
 	// Starts moving a tenant to another shard, and returns at once. The cluster completes the move by itself. Safe to repeat.
+	// Errors: `TENANT_NOT_FOUND`, `SHARD_NOT_FOUND` or `SHARD_FORMING`; `SHARD_INVALID` for a built-in tenant, and
+	// `MOVE_UNFINISHED` during another move of the tenant.
 	MoveTenant(context.Context, *MoveTenantRequest) (*MoveTenantResponse, error)
 	// Asks that a tenant's move be cancelled. If it is too late for that, the move completes.
+	// Errors: `MOVE_NOT_FOUND`.
 	CancelTenantMove(context.Context, *CancelTenantMoveRequest) (*CancelTenantMoveResponse, error)
 	// Returns the last move of a tenant, with its progress.
 	GetTenantMove(context.Context, *GetTenantMoveRequest) (*GetTenantMoveResponse, error)
 	// Like `Cluster.Join`, for a node that does not become a member of the root. Nodes call this themselves.
+	// Errors: those of `Join`.
 	JoinWithoutRoot(context.Context, *JoinRequest) (*JoinResponse, error)
 	mustEmbedUnimplementedShardsServer()
 }

@@ -29,15 +29,17 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Tracks grants in targets: the outside systems to which a broker mirrors them. Needs cluster version 9.
+// Tracks grants in targets: the outside systems to which a broker mirrors them.
 type TargetsClient interface {
 	// Records a broker's report on a target, and creates the target if it does not exist.
+	// Errors: `TOO_MANY` if the report exceeds a limit.
 	ReportTarget(ctx context.Context, in *ReportTargetRequest, opts ...grpc.CallOption) (*ReportTargetResponse, error)
 	// Lists the targets of a tenant.
 	ListTargets(ctx context.Context, in *ListTargetsRequest, opts ...grpc.CallOption) (*ListTargetsResponse, error)
 	// Deletes the record of a target. Changes nothing in the outside system.
 	DeleteTarget(ctx context.Context, in *DeleteTargetRequest, opts ...grpc.CallOption) (*DeleteTargetResponse, error)
 	// Lists the grants that may be present in a target, or the state of one grant in each target that mirrors it.
+	// Errors: `TARGET_NOT_FOUND` if no broker has reported the target, and `GRANT_NOT_FOUND` if the grant never existed.
 	ListTargetGrants(ctx context.Context, in *ListTargetGrantsRequest, opts ...grpc.CallOption) (*ListTargetGrantsResponse, error)
 }
 
@@ -93,15 +95,17 @@ func (c *targetsClient) ListTargetGrants(ctx context.Context, in *ListTargetGran
 // All implementations must embed UnimplementedTargetsServer
 // for forward compatibility.
 //
-// Tracks grants in targets: the outside systems to which a broker mirrors them. Needs cluster version 9.
+// Tracks grants in targets: the outside systems to which a broker mirrors them.
 type TargetsServer interface {
 	// Records a broker's report on a target, and creates the target if it does not exist.
+	// Errors: `TOO_MANY` if the report exceeds a limit.
 	ReportTarget(context.Context, *ReportTargetRequest) (*ReportTargetResponse, error)
 	// Lists the targets of a tenant.
 	ListTargets(context.Context, *ListTargetsRequest) (*ListTargetsResponse, error)
 	// Deletes the record of a target. Changes nothing in the outside system.
 	DeleteTarget(context.Context, *DeleteTargetRequest) (*DeleteTargetResponse, error)
 	// Lists the grants that may be present in a target, or the state of one grant in each target that mirrors it.
+	// Errors: `TARGET_NOT_FOUND` if no broker has reported the target, and `GRANT_NOT_FOUND` if the grant never existed.
 	ListTargetGrants(context.Context, *ListTargetGrantsRequest) (*ListTargetGrantsResponse, error)
 	mustEmbedUnimplementedTargetsServer()
 }

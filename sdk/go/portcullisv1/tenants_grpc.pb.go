@@ -38,27 +38,37 @@ const (
 // Manages tenants, which are isolated namespaces of roles, grants and relationships.
 type TenantsClient interface {
 	// Creates a tenant.
+	// Errors: `TENANT_EXISTS`, `SHARD_NOT_FOUND` or `SHARD_FORMING`; `SHARD_UNCONFIRMED` if the name is taken now and the
+	// shard has yet to create the tenant.
 	CreateTenant(ctx context.Context, in *CreateTenantRequest, opts ...grpc.CallOption) (*CreateTenantResponse, error)
 	// Lists tenants.
 	ListTenants(ctx context.Context, in *ListTenantsRequest, opts ...grpc.CallOption) (*ListTenantsResponse, error)
 	// Returns a tenant.
+	// Errors: `TENANT_NOT_FOUND` if the tenant does not exist.
 	GetTenant(ctx context.Context, in *GetTenantRequest, opts ...grpc.CallOption) (*GetTenantResponse, error)
 	// Updates a tenant's quotas.
+	// Errors: `TENANT_NOT_FOUND`, or `QUOTA_OF_SYSTEM` for the tenant `system`.
 	ConfigureTenant(ctx context.Context, in *ConfigureTenantRequest, opts ...grpc.CallOption) (*ConfigureTenantResponse, error)
 	// Deletes a tenant and all of its data. Its audit leaves, change records and recorded decisions stay.
+	// Errors: `TENANT_NOT_FOUND`, or `TENANT_BUILT_IN` for `default` and `system`.
 	DeleteTenant(ctx context.Context, in *DeleteTenantRequest, opts ...grpc.CallOption) (*DeleteTenantResponse, error)
 	// Streams all of a tenant's data at one revision.
+	// Errors: `TOO_MANY_EXPORTS` if the node is at its limit. After `EXPORT_INTERRUPTED`, discard what was received.
 	ExportTenant(ctx context.Context, in *ExportTenantRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportTenantResponse], error)
 	// Imports the next records of an exported tenant. Until the last one, the tenant answers no check and accepts no
 	// other write.
+	// Errors: `TENANT_EXISTS` if the tenant is not empty, `TENANT_IMPORTING` during another import, `IMPORT_OUT_OF_STEP`
+	// if the records do not continue this one, and `IMPORT_INVALID` for a bad record.
 	ImportTenant(ctx context.Context, in *ImportTenantRequest, opts ...grpc.CallOption) (*ImportTenantResponse, error)
 	// Changes a tenant's schema, roles, entitlements, separations and route rules at one revision, or not at all. Only the end state
-	// is validated. Needs the permissions of the single methods, and cluster version 11.
+	// is validated. Needs the permissions of the single methods.
+	// Errors: `CONFIGURATION_CHANGED` if the digest differs, and the errors of the single methods.
 	ApplyConfiguration(ctx context.Context, in *ApplyConfigurationRequest, opts ...grpc.CallOption) (*ApplyConfigurationResponse, error)
 	// Returns a digest of a tenant's configuration. If it is the same before and after a series of reads, they saw that configuration.
 	GetConfigurationDigest(ctx context.Context, in *GetConfigurationDigestRequest, opts ...grpc.CallOption) (*GetConfigurationDigestResponse, error)
 	// Streams who would gain or lose access through a call of `ApplyConfiguration`, or fails as that call would. Changes nothing, and
 	// needs only `read`. Of a large tenant, it compares a sample of the resources.
+	// Errors: those with which `ApplyConfiguration` would be refused.
 	ListAccessChanges(ctx context.Context, in *ListAccessChangesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListAccessChangesResponse], error)
 }
 
@@ -195,27 +205,37 @@ type Tenants_ListAccessChangesClient = grpc.ServerStreamingClient[ListAccessChan
 // Manages tenants, which are isolated namespaces of roles, grants and relationships.
 type TenantsServer interface {
 	// Creates a tenant.
+	// Errors: `TENANT_EXISTS`, `SHARD_NOT_FOUND` or `SHARD_FORMING`; `SHARD_UNCONFIRMED` if the name is taken now and the
+	// shard has yet to create the tenant.
 	CreateTenant(context.Context, *CreateTenantRequest) (*CreateTenantResponse, error)
 	// Lists tenants.
 	ListTenants(context.Context, *ListTenantsRequest) (*ListTenantsResponse, error)
 	// Returns a tenant.
+	// Errors: `TENANT_NOT_FOUND` if the tenant does not exist.
 	GetTenant(context.Context, *GetTenantRequest) (*GetTenantResponse, error)
 	// Updates a tenant's quotas.
+	// Errors: `TENANT_NOT_FOUND`, or `QUOTA_OF_SYSTEM` for the tenant `system`.
 	ConfigureTenant(context.Context, *ConfigureTenantRequest) (*ConfigureTenantResponse, error)
 	// Deletes a tenant and all of its data. Its audit leaves, change records and recorded decisions stay.
+	// Errors: `TENANT_NOT_FOUND`, or `TENANT_BUILT_IN` for `default` and `system`.
 	DeleteTenant(context.Context, *DeleteTenantRequest) (*DeleteTenantResponse, error)
 	// Streams all of a tenant's data at one revision.
+	// Errors: `TOO_MANY_EXPORTS` if the node is at its limit. After `EXPORT_INTERRUPTED`, discard what was received.
 	ExportTenant(*ExportTenantRequest, grpc.ServerStreamingServer[ExportTenantResponse]) error
 	// Imports the next records of an exported tenant. Until the last one, the tenant answers no check and accepts no
 	// other write.
+	// Errors: `TENANT_EXISTS` if the tenant is not empty, `TENANT_IMPORTING` during another import, `IMPORT_OUT_OF_STEP`
+	// if the records do not continue this one, and `IMPORT_INVALID` for a bad record.
 	ImportTenant(context.Context, *ImportTenantRequest) (*ImportTenantResponse, error)
 	// Changes a tenant's schema, roles, entitlements, separations and route rules at one revision, or not at all. Only the end state
-	// is validated. Needs the permissions of the single methods, and cluster version 11.
+	// is validated. Needs the permissions of the single methods.
+	// Errors: `CONFIGURATION_CHANGED` if the digest differs, and the errors of the single methods.
 	ApplyConfiguration(context.Context, *ApplyConfigurationRequest) (*ApplyConfigurationResponse, error)
 	// Returns a digest of a tenant's configuration. If it is the same before and after a series of reads, they saw that configuration.
 	GetConfigurationDigest(context.Context, *GetConfigurationDigestRequest) (*GetConfigurationDigestResponse, error)
 	// Streams who would gain or lose access through a call of `ApplyConfiguration`, or fails as that call would. Changes nothing, and
 	// needs only `read`. Of a large tenant, it compares a sample of the resources.
+	// Errors: those with which `ApplyConfiguration` would be refused.
 	ListAccessChanges(*ListAccessChangesRequest, grpc.ServerStreamingServer[ListAccessChangesResponse]) error
 	mustEmbedUnimplementedTenantsServer()
 }

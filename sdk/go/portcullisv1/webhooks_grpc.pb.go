@@ -36,20 +36,28 @@ const (
 // Manages webhooks, which deliver change events to HTTP endpoints.
 type WebhooksClient interface {
 	// Creates a webhook that receives subsequent events. If no secret is given, one is generated and returned only once.
+	// Errors: `WEBHOOK_EXISTS` if the ID is taken, `WEBHOOK_URL_FORBIDDEN` if the destination is not allowed, and
+	// `TOO_MANY` at the limit of webhooks.
 	CreateWebhook(ctx context.Context, in *CreateWebhookRequest, opts ...grpc.CallOption) (*CreateWebhookResponse, error)
 	// Returns a webhook, without its secret.
+	// Errors: `WEBHOOK_NOT_FOUND` if the webhook does not exist.
 	GetWebhook(ctx context.Context, in *GetWebhookRequest, opts ...grpc.CallOption) (*GetWebhookResponse, error)
 	// Lists the webhooks of a tenant, without their secrets.
 	ListWebhooks(ctx context.Context, in *ListWebhooksRequest, opts ...grpc.CallOption) (*ListWebhooksResponse, error)
 	// Deletes a webhook and its dead letters.
+	// Errors: `WEBHOOK_NOT_FOUND` if the webhook does not exist.
 	DeleteWebhook(ctx context.Context, in *DeleteWebhookRequest, opts ...grpc.CallOption) (*DeleteWebhookResponse, error)
 	// Immediately sends one `portcullis.webhook.test` event, without retries, and returns the result.
+	// Errors: `WEBHOOK_NOT_FOUND` if the webhook does not exist. A failed delivery is reported in the response.
 	TestWebhook(ctx context.Context, in *TestWebhookRequest, opts ...grpc.CallOption) (*TestWebhookResponse, error)
 	// Lists a webhook's dead letters: the events whose delivery was abandoned.
+	// Errors: `WEBHOOK_NOT_FOUND` if the webhook does not exist.
 	ListDeadLetters(ctx context.Context, in *ListDeadLettersRequest, opts ...grpc.CallOption) (*ListDeadLettersResponse, error)
 	// Schedules dead letters for redelivery. Each is sent once, shortly after the call returns.
+	// Errors: `WEBHOOK_NOT_FOUND`, or `DEAD_LETTER_NOT_FOUND` if a revision has no retained dead letter.
 	RedeliverEvents(ctx context.Context, in *RedeliverEventsRequest, opts ...grpc.CallOption) (*RedeliverEventsResponse, error)
-	// Replaces a webhook's secret, and keeps its pending events and dead letters. Requires cluster version 10.
+	// Replaces a webhook's secret, and keeps its pending events and dead letters.
+	// Errors: `WEBHOOK_NOT_FOUND`, or `WEBHOOK_URL_FORBIDDEN` if a new Slack URL is not allowed.
 	RotateWebhookSecret(ctx context.Context, in *RotateWebhookSecretRequest, opts ...grpc.CallOption) (*RotateWebhookSecretResponse, error)
 }
 
@@ -148,20 +156,28 @@ func (c *webhooksClient) RotateWebhookSecret(ctx context.Context, in *RotateWebh
 // Manages webhooks, which deliver change events to HTTP endpoints.
 type WebhooksServer interface {
 	// Creates a webhook that receives subsequent events. If no secret is given, one is generated and returned only once.
+	// Errors: `WEBHOOK_EXISTS` if the ID is taken, `WEBHOOK_URL_FORBIDDEN` if the destination is not allowed, and
+	// `TOO_MANY` at the limit of webhooks.
 	CreateWebhook(context.Context, *CreateWebhookRequest) (*CreateWebhookResponse, error)
 	// Returns a webhook, without its secret.
+	// Errors: `WEBHOOK_NOT_FOUND` if the webhook does not exist.
 	GetWebhook(context.Context, *GetWebhookRequest) (*GetWebhookResponse, error)
 	// Lists the webhooks of a tenant, without their secrets.
 	ListWebhooks(context.Context, *ListWebhooksRequest) (*ListWebhooksResponse, error)
 	// Deletes a webhook and its dead letters.
+	// Errors: `WEBHOOK_NOT_FOUND` if the webhook does not exist.
 	DeleteWebhook(context.Context, *DeleteWebhookRequest) (*DeleteWebhookResponse, error)
 	// Immediately sends one `portcullis.webhook.test` event, without retries, and returns the result.
+	// Errors: `WEBHOOK_NOT_FOUND` if the webhook does not exist. A failed delivery is reported in the response.
 	TestWebhook(context.Context, *TestWebhookRequest) (*TestWebhookResponse, error)
 	// Lists a webhook's dead letters: the events whose delivery was abandoned.
+	// Errors: `WEBHOOK_NOT_FOUND` if the webhook does not exist.
 	ListDeadLetters(context.Context, *ListDeadLettersRequest) (*ListDeadLettersResponse, error)
 	// Schedules dead letters for redelivery. Each is sent once, shortly after the call returns.
+	// Errors: `WEBHOOK_NOT_FOUND`, or `DEAD_LETTER_NOT_FOUND` if a revision has no retained dead letter.
 	RedeliverEvents(context.Context, *RedeliverEventsRequest) (*RedeliverEventsResponse, error)
-	// Replaces a webhook's secret, and keeps its pending events and dead letters. Requires cluster version 10.
+	// Replaces a webhook's secret, and keeps its pending events and dead letters.
+	// Errors: `WEBHOOK_NOT_FOUND`, or `WEBHOOK_URL_FORBIDDEN` if a new Slack URL is not allowed.
 	RotateWebhookSecret(context.Context, *RotateWebhookSecretRequest) (*RotateWebhookSecretResponse, error)
 	mustEmbedUnimplementedWebhooksServer()
 }
