@@ -24,7 +24,7 @@ use portcullis_schema::{Edition, Schema, Shared};
 
 use crate::command::Stop;
 use crate::command::declaration::Intent;
-use crate::elevation::{Elevation, Put};
+use crate::elevation::{Elevation, Put, SetEdit};
 use crate::membership::LockReach;
 use crate::openfga::{self, Exclusions};
 use crate::{Change, Command, Effect, Read, State, WebhookEffect, inert_effect};
@@ -152,13 +152,20 @@ impl Removals {
             let role = self.replaced_role(state, effect)?;
             let text = if is_ignored { None } else { self.describe(state, change, effect, role.as_ref())? };
             if let (Effect::PutRole { tenant, role: later }, Some(before)) = (effect, &role)
-                && matches!(change.command, Command::UpdateRole(_) | Command::ApplyConfiguration(_))
-                && state.has_role(tenant, &later.id)?
+                && let (permissions, inherits) = replaced_lists(&change.command)
+                && (permissions || inherits)
+                && let Some(restored) = state.role(tenant, &later.id)?
             {
                 // The update also leaves out what an earlier change has removed.
                 let mut role = later.clone();
                 role.permissions.extend(before.permissions.iter().cloned());
                 role.inherits.extend(before.inherits.iter().cloned());
+                if !permissions {
+                    role.permissions.extend(restored.permissions);
+                }
+                if !inherits {
+                    role.inherits.extend(restored.inherits);
+                }
                 unmet.push(Effect::PutRole { tenant: tenant.clone(), role });
             }
             removals.extend(text.map(|text| Removal {
@@ -355,6 +362,15 @@ fn net_effects(change: &Change) -> Vec<&Effect> {
     }
     effects.reverse();
     effects
+}
+
+/// Returns whether a command states all permissions of the roles that it writes, and whether all their inherited roles.
+fn replaced_lists(command: &Command) -> (bool, bool) {
+    if let Command::Elevate(Elevation::EditRole(edit)) = command {
+        return (matches!(edit.permissions, SetEdit::Replace(_)), matches!(edit.inherits, SetEdit::Replace(_)));
+    }
+    let replaces = matches!(command, Command::UpdateRole(_) | Command::ApplyConfiguration(_));
+    (replaces, replaces)
 }
 
 fn is_left_out(command: &Command) -> bool {
