@@ -76,7 +76,7 @@ async fn invalid_calls(client: &Client) -> Vec<(Error, [&'static str; 2])> {
     let page = v1::ListGrantsRequest { page_size: 10_001, ..v1::ListGrantsRequest::default() };
     refused.push((client.list_grants(page).await.unwrap_err(), ["`10001` is too large", "10000"]));
     let cursor = v1::ListGrantsRequest { page_token: "nonsense".to_owned(), ..v1::ListGrantsRequest::default() };
-    refused.push((client.list_grants(cursor).await.unwrap_err(), ["`nonsense` is not a cursor", "previous page"]));
+    refused.push((client.list_grants(cursor).await.unwrap_err(), ["`nonsense` is not a page token", "previous page"]));
     let mode = Some(v1::consistency::Mode::AtExact("nonsense".to_owned()));
     let past = v1::CheckRequest { consistency: Some(v1::Consistency { mode }), ..views("alice", "plan") };
     refused.push((client.check(past).await.unwrap_err(), ["consistency.at_exact", "`nonsense`"]));

@@ -58,10 +58,7 @@ async fn past_access_names_its_request_and_approvers() -> anyhow::Result<()> {
     node.run(&lena, "who --could view doc:a --type usr --approvers").await?.assert_refused(&["`usr`"]);
     let question = json!({"permission": "view", "resource": "doc:a", "includeGrants": true});
     let reply = node.post(&lena, "portcullis.v1.Authorization/LookupPastSubjects", &question).await?;
-    assert!(
-        reply.status == 200 && reply.body.contains("user:ann") && reply.body.contains(r#""requests":"#),
-        "{reply:?}"
-    );
+    assert!(reply.status == 200 && reply.body.contains("user:ann") && reply.body.contains(r#""grants":"#), "{reply:?}");
     node.cluster.finish()
 }
 
