@@ -363,6 +363,8 @@ async fn removals_that_found_nothing_after_an_accident_are_reapplied() -> anyhow
         "role create owner --permission doc#own",
         "role create sharer --permission doc#share --permission doc#copy",
         "grant user:hal sharer doc:plan",
+        "role create signer --permission doc#share --permission doc#copy",
+        "grant user:ida signer doc:plan",
         "grant group:eng#member viewer doc:plan",
         "relationship create group:eng#member@user:ann group:eng#member@user:bob group:eng#member@user:cat",
         "grant user:dan viewer doc:plan --id dan",
@@ -374,6 +376,8 @@ async fn removals_that_found_nothing_after_an_accident_are_reapplied() -> anyhow
         "relationship delete group:eng#member@user:ann group:eng#member@user:bob group:eng#member@user:cat",
         "revoke dan eve fay gus",
         "role update sharer --permission doc#print",
+        "role edit signer --permission doc#print",
+        "role edit signer --permission doc#print --permission doc#copy",
         "role update sharer --permission doc#print --permission doc#copy",
         "relationship delete group:eng#member@user:bob",
         "offboard user:cat",
@@ -381,11 +385,12 @@ async fn removals_that_found_nothing_after_an_accident_are_reapplied() -> anyhow
         "revoke --subject user:eve",
         "role update owner --permission doc#own --elevated-only",
     ];
-    let cluster = rewound(folder.path(), &before, &later, 3).await?;
+    let cluster = rewound(folder.path(), &before, &later, 4).await?;
     assert_statuses(
         &cluster,
         &[
             "check user:ann view doc:plan",
+            "check user:ida copy doc:plan",
             "check user:fay view doc:plan",
             "check user:hal copy doc:plan",
             "deactivation remove user:cat",
@@ -393,7 +398,7 @@ async fn removals_that_found_nothing_after_an_accident_are_reapplied() -> anyhow
         0,
     )
     .await?;
-    let denied = ["bob view", "cat view", "dan view", "eve view", "gus own", "hal share"]
+    let denied = ["bob view", "cat view", "dan view", "eve view", "gus own", "hal share", "ida share"]
         .map(|what| format!("check user:{what} doc:plan"));
     assert_statuses(&cluster, &denied.each_ref().map(String::as_str), 1).await?;
     cluster.finish()

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use portcullis_machine::Operation;
-use portcullis_machine::command::{CreateRole, DeleteRole};
+use portcullis_machine::command::{CreateRole, DeleteRole, UpdateRole};
 use portcullis_machine::elevation::{EditRole, RoleContents, SetEdit, WriteRole};
 use portcullis_machine::outcome::WrittenRole;
+use portcullis_machine::{Operation, Proposal};
 use portcullis_model::{Revision, Role, RoleId, TenantId};
 use portcullis_node::Source;
 use portcullis_wire::{self as wire, FieldError, v1};
@@ -70,9 +70,9 @@ impl Service {
         let tenant = wire::tenant(&call.message.tenant)?;
         let change = RoleChange::write(&call.message.id, call.message.elevated_only);
         let (call, message) = change.authorize(call, &tenant).await?.split();
-        let step = Box::new(edit(&message)?);
+        let step = edit(&message)?;
         let replaces = matches!((&step.permissions, &step.inherits), (SetEdit::Replace(_), SetEdit::Replace(_)));
-        let written = call.write(tenant.clone(), message.options.as_ref(), step).await?;
+        let written = call.write(tenant.clone(), message.options.as_ref(), proposal(step)).await?;
         let position = Some(position(&self.node, &written));
         let (role, dormant_grants) = role(&written.outcome);
         let may_read = call.may_read(&tenant).await;
@@ -121,6 +121,25 @@ async fn dropped(
     }
     Ok((!flags.is_empty())
         .then(|| format!("the update dropped {}: `role edit` can add and remove single entries", flags.join(" "))))
+}
+
+/// An edit that replaces both lists does not depend on the stored role. As an update, a recovery of shards can repeat it.
+fn proposal(edit: EditRole) -> Proposal<WrittenRole> {
+    match edit {
+        EditRole {
+            id,
+            permissions: SetEdit::Replace(permissions),
+            inherits: SetEdit::Replace(inherits),
+            elevated_only,
+        } => {
+            let update = UpdateRole { id, permissions, inherits };
+            match elevated_only {
+                None => update.proposal(),
+                Some(elevated_only) => WriteRole { role: RoleContents::Changed(update), elevated_only }.proposal(),
+            }
+        }
+        partial => Box::new(partial).proposal(),
+    }
 }
 
 fn edit(message: &v1::EditRoleRequest) -> Result<EditRole, FieldError> {

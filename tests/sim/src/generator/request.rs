@@ -146,6 +146,8 @@ impl Draw<'_> {
         }
         if self.method.name() == "EditEntitlement" && self.chance(0.5) {
             request["update_mask"] = "*".into();
+        } else if self.method.name() == "EditRole" && self.chance(0.5) {
+            replace_role(&mut request);
         } else if self.method.name() == "SetLeaseConfig" {
             self.prefer_regions_at_times(&input, &mut request);
         } else if input.get_field_by_name("update_mask").is_some() {
@@ -339,5 +341,14 @@ impl Draw<'_> {
         let weighted: Vec<_> = fields.into_iter().map(weigh).collect();
         let picked = weighted.sample_weighted(self.rng, count, |(weight, _)| *weight);
         picked.expect("INVARIANT: weights are positive").map(|(_, field)| field.clone()).collect()
+    }
+}
+
+/// Makes an edit of a role replace both of its lists.
+fn replace_role(request: &mut Value) {
+    if let Some(fields) = request.as_object_mut() {
+        fields.retain(|name, _| !name.starts_with("add_") && !name.starts_with("remove_"));
+        let flag = if fields.contains_key("elevated_only") { ",elevatedOnly" } else { "" };
+        fields.insert("update_mask".to_owned(), format!("permissions,inherits{flag}").into());
     }
 }
