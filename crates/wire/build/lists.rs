@@ -37,7 +37,6 @@ fn page_items(method: &MethodDescriptor) -> Option<String> {
         return None;
     }
     method.input().get_field_by_name("page_size")?;
-    method.output().get_field_by_name("next_page_token")?;
     Some(method.output().fields().find(protox::prost_reflect::FieldDescriptor::is_list)?.name().to_owned())
 }
 

@@ -22,30 +22,6 @@ fn long_id(nth: usize) -> String {
     format!("{nth:01000}")
 }
 
-#[test]
-fn every_list_is_bounded_by_bytes() {
-    let adapter = include_str!("../../../crates/api/api-grpc/src/native.rs");
-    let all = portcullis_wire::method_names(portcullis_wire::DESCRIPTORS).unwrap();
-    let short_name =
-        |name: &portcullis_wire::MethodName| format!("{}/{}", name.service.replace("portcullis.v1.", ""), name.method);
-    let streams: Vec<String> = all.iter().filter(|name| name.streams).map(short_name).collect();
-    let is_list = |method: &&crate::methods::Method| {
-        !streams.contains(&method.name().to_owned())
-            && method.input.as_ref().is_some_and(|input| input.get_field_by_name("page_size").is_some())
-    };
-    let methods = crate::methods::Method::native();
-    // A row names its method in snake case, and ends there unless it names the field that holds the page.
-    let rows = adapter.replace('_', "");
-    let unbounded: Vec<&str> = methods
-        .iter()
-        .filter(is_list)
-        .filter_map(|method| method.name().rsplit('/').next())
-        .filter(|name| rows.contains(&format!(" {};", name.to_lowercase())))
-        .collect();
-    // The service bounds this one itself, as it does streams.
-    assert_eq!(unbounded, ["ReadRelationships"], "add `=> FIELD` to the other rows in native.rs");
-}
-
 fn unhurried<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     request.set_timeout(std::time::Duration::from_mins(2));

@@ -22,7 +22,7 @@ async fn a_node_with_too_old_a_version_cannot_join() -> anyhow::Result<()> {
     };
     let refused = cluster.client(1).join(request).await.unwrap_err();
     assert_eq!(refused.reason(), "CLUSTER_CHANGE_REFUSED", "{refused}");
-    let says = "node 2 supports commands up to version 0, and the cluster is at version 13: upgrade the node's binary";
+    let says = "node 2 supports commands up to version 0, and the cluster is at version 14: upgrade the node's binary";
     assert!(refused.to_string().contains(says), "{refused}");
     let status = cluster.client(1).status(v1::StatusRequest {}).await?;
     assert_eq!(status.nodes.len(), 1, "{status:?}");
@@ -40,7 +40,7 @@ async fn a_node_stops_at_a_command_that_it_does_not_know() -> anyhow::Result<()>
     cluster.restart_unready(1)?;
     assert_eq!(cluster.until_ended(1).await?.code(), Some(FAILED));
     let log = cluster.node(1).log();
-    let says = "a command of version 14, and this build knows versions up to 13: upgrade this node's binary";
+    let says = "a command of version 15, and this build knows versions up to 14: upgrade this node's binary";
     assert!(log.contains(says), "{log}");
     cluster.finish_unchecked();
     Ok(())
@@ -58,7 +58,7 @@ fn append_newer(cluster: &Cluster) -> anyhow::Result<()> {
     let folder = cluster.node(1).data_dir.join("log");
     let log = log::Log::open(&folder, &log::Options::default(), log::Owner { group: 1, node: 1 })?;
     let last = log.bounds().last.context("the log is empty")?;
-    let mut command = codec::encode(&14_u32);
+    let mut command = codec::encode(&15_u32);
     command.extend([0xff; 40]);
     let payload = codec::encode(&Payload::Command(command)).into();
     let entry = log::Entry { id: log::LogId { index: last.index + 1, ..last }, payload };

@@ -201,7 +201,7 @@ pub(super) async fn for_each(
 }
 
 pub(super) fn revision_of(answer: &Value) -> anyhow::Result<u64> {
-    Ok(answer["position"]["revision"].as_str().with_context(|| format!("{answer} has no revision"))?.parse()?)
+    answer["position"]["revision"].as_u64().with_context(|| format!("{answer} has no revision"))
 }
 
 /// Checks that a tenant export has every record of an older one.
