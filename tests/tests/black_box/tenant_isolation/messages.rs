@@ -54,6 +54,9 @@ fn message(descriptor: &MessageDescriptor, about: About<'_>, rng: &mut StdRng) -
         change.clear_field_by_name("tenant");
         change.clear_field_by_name("options");
     }
+    if descriptor.name() == "ListTargetGrantsRequest" {
+        message.clear_field_by_name(if rng.random_bool(0.5) { "id" } else { "grant_id" });
+    }
     if descriptor.get_field_by_name("update_mask").is_some() {
         set_mask(&mut message);
     }
