@@ -3205,12 +3205,12 @@ const file_portcullis_v1_cluster_proto_rawDesc = "" +
 	"\x04Init\x12\x1a.portcullis.v1.InitRequest\x1a\x1b.portcullis.v1.InitResponse\"\x04\xb8\xf0\"\x04\x12K\n" +
 	"\x06Status\x12\x1c.portcullis.v1.StatusRequest\x1a\x1d.portcullis.v1.StatusResponse\"\x04\xb8\xf0\"\x01\x12E\n" +
 	"\x04Join\x12\x1a.portcullis.v1.JoinRequest\x1a\x1b.portcullis.v1.JoinResponse\"\x04\xb8\xf0\"\x02\x12N\n" +
-	"\aAddNode\x12\x1d.portcullis.v1.AddNodeRequest\x1a\x1e.portcullis.v1.AddNodeResponse\"\x04\xb8\xf0\"\x02\x12Z\n" +
+	"\aAddNode\x12\x1d.portcullis.v1.AddNodeRequest\x1a\x1e.portcullis.v1.AddNodeResponse\"\x04\xb8\xf0\"\x04\x12Z\n" +
 	"\vPromoteNode\x12!.portcullis.v1.PromoteNodeRequest\x1a\".portcullis.v1.PromoteNodeResponse\"\x04\xb8\xf0\"\x02\x12W\n" +
 	"\n" +
 	"UpdateNode\x12 .portcullis.v1.UpdateNodeRequest\x1a!.portcullis.v1.UpdateNodeResponse\"\x04\xb8\xf0\"\x04\x12W\n" +
 	"\n" +
-	"RemoveNode\x12 .portcullis.v1.RemoveNodeRequest\x1a!.portcullis.v1.RemoveNodeResponse\"\x04\xb8\xf0\"\x02\x12c\n" +
+	"RemoveNode\x12 .portcullis.v1.RemoveNodeRequest\x1a!.portcullis.v1.RemoveNodeResponse\"\x04\xb8\xf0\"\x04\x12c\n" +
 	"\x0eTransferLeader\x12$.portcullis.v1.TransferLeaderRequest\x1a%.portcullis.v1.TransferLeaderResponse\"\x04\xb8\xf0\"\x04\x12T\n" +
 	"\tStateHash\x12\x1f.portcullis.v1.StateHashRequest\x1a .portcullis.v1.StateHashResponse\"\x04\xb8\xf0\"\x01\x12c\n" +
 	"\x0eGetLeaseConfig\x12$.portcullis.v1.GetLeaseConfigRequest\x1a%.portcullis.v1.GetLeaseConfigResponse\"\x04\xb8\xf0\"\x01\x12c\n" +

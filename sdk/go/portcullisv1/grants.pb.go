@@ -476,7 +476,8 @@ type ListGrantsRequest struct {
 	StandingOnly bool `protobuf:"varint,7,opt,name=standing_only,json=standingOnly,proto3" json:"standing_only,omitempty"`
 	// If true, lists only grants that have not ended and came from an access request.
 	RequestedOnly bool `protobuf:"varint,8,opt,name=requested_only,json=requestedOnly,proto3" json:"requested_only,omitempty"`
-	// If true, omits grants that have an end time. With this or `requested_only`, even an empty page may have a successor.
+	// If true, omits grants that have an end time. Add `active_only` to omit revoked ones too. With this or `requested_only`, even an
+	// empty page may have a successor.
 	PermanentOnly bool `protobuf:"varint,9,opt,name=permanent_only,json=permanentOnly,proto3" json:"permanent_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

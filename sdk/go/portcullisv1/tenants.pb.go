@@ -1509,7 +1509,9 @@ func (x *GetConfigurationDigestRequest) GetTenant() string {
 type GetConfigurationDigestResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 64 hexadecimal digits.
-	Digest        string `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
+	Digest string `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
+	// Always true. Without it, the CLI of 0.6.0 would apply a configuration in separate writes.
+	CanApply      bool `protobuf:"varint,2,opt,name=can_apply,json=canApply,proto3" json:"can_apply,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1549,6 +1551,13 @@ func (x *GetConfigurationDigestResponse) GetDigest() string {
 		return x.Digest
 	}
 	return ""
+}
+
+func (x *GetConfigurationDigestResponse) GetCanApply() bool {
+	if x != nil {
+		return x.CanApply
+	}
+	return false
 }
 
 // The request for `Tenants.ListAccessChanges`.
@@ -1898,9 +1907,10 @@ const file_portcullis_v1_tenants_proto_rawDesc = "" +
 	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"7\n" +
 	"\x1dGetConfigurationDigestRequest\x12\x16\n" +
-	"\x06tenant\x18\x01 \x01(\tR\x06tenant\">\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\"U\n" +
 	"\x1eGetConfigurationDigestResponse\x12\x16\n" +
-	"\x06digest\x18\x01 \x01(\tR\x06digestJ\x04\b\x02\x10\x03\"\xae\x01\n" +
+	"\x06digest\x18\x01 \x01(\tR\x06digest\x12\x1b\n" +
+	"\tcan_apply\x18\x02 \x01(\bR\bcanApply\"\xae\x01\n" +
 	"\x18ListAccessChangesRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12@\n" +
 	"\x06change\x18\x02 \x01(\v2(.portcullis.v1.ApplyConfigurationRequestR\x06change\x128\n" +

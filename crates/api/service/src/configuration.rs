@@ -30,6 +30,7 @@ impl Service {
         call.require_tenant(&source, &tenant).await?;
         Ok(v1::GetConfigurationDigestResponse {
             digest: wire::page_token(Some(&call.node.reads().configuration_digest(&tenant).await?)),
+            can_apply: true,
         })
     }
 
