@@ -167,8 +167,8 @@ impl CallContext {
         } else {
             Routed::Not
         };
-        // The calls about a Raft group, such as `Status`, tell an operator why the version does not rise.
-        if !is_ready && message.home() != Home::Selected {
+        // The reads about a Raft group, such as `Status`, tell an operator why the version does not rise.
+        if !(is_ready || message.is_read() && matches!(message.home(), Home::Selected | Home::Named(_))) {
             Box::pin(service.wait_for_upgrade(deadline)).await?;
         }
         let needed = || required_permissions::needed(message, &request.headers);

@@ -59,8 +59,6 @@ pub enum ConfigureTransmitter {
     Delete(Label),
 }
 
-impl Transmitter {}
-
 impl ConfigureScim {
     #[expect(clippy::unused_self, reason = "every command has this method")]
     pub(super) fn write_set(&self, _: &TenantId) -> WriteSet {
