@@ -118,11 +118,11 @@ impl Client {
     /// # Examples
     ///
     /// ```no_run
-    /// use portcullis_client::{Client, Credential, Options, Trust};
+    /// use portcullis_client::{Client, Credential, Options, TrustBundle};
     ///
     /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
     /// let client = Client::new(Options {
-    ///     trust: Some(Trust::Authorities(std::fs::read_to_string("ca.pem")?)),
+    ///     trust: Some(TrustBundle::Authorities(std::fs::read_to_string("ca.pem")?)),
     ///     credential: Some(Credential::new(std::fs::read_to_string("api-key")?.trim())),
     ///     ..Options::new(["node1.example.com:8620", "node2.example.com:8620"])
     /// })?;

@@ -14,8 +14,8 @@ use portcullis_machine::Command;
 use portcullis_machine::command::CreateTenant;
 use tokio::time::Instant;
 
-use super::wires::{Cluster, PATIENCE, envelope, until};
-use crate::{Ack, ReadError};
+use super::wires::{Cluster, PATIENCE, until};
+use crate::ReadError;
 
 fn tenant(id: &str) -> Command {
     Command::CreateTenant(CreateTenant { id: id.parse().unwrap() })
@@ -34,9 +34,10 @@ async fn read_while_answers_stall(cluster: &Cluster) -> (Result<(), ReadError>, 
 
     wires.stall(1, 2, before);
     wires.stall(1, 3, before);
+    // A is blank, because no request announces the commit of a command.
     let a = tokio::spawn({
         let old = Arc::clone(&old);
-        async move { old.propose(&envelope(tenant("a")), Ack::Everywhere, None).await }
+        async move { old.raft.write_blank().await }
     });
     for id in [2, 3] {
         let follower = Arc::clone(&cluster.nodes[&id]);

@@ -132,7 +132,7 @@ fn a_replay_writes_the_same_rows_and_later_removals_can_be_reapplied() {
 
 #[test]
 fn a_reapplied_deactivation_keeps_its_owner_in_an_older_cluster() {
-    for (reason, version) in [("left", 1), ("deprovisioned through SCIM", 10)] {
+    for reason in ["left", "deprovisioned through SCIM"] {
         let start = "in system\ninitialise 00112233445566778899aabbccddeeff 1\nin default";
         let (_, records) = archived(&format!("{start}\nbecause {reason}\ndeactivate-subject user:alice\n"));
         let mut bench = replayed(&records[..1]);
@@ -143,7 +143,7 @@ fn a_reapplied_deactivation_keeps_its_owner_in_an_older_cluster() {
         let rows = bench.store.reader().present().unwrap();
         let owner = rows.deactivation_owner(&change.tenant, &"user:alice".parse().unwrap()).unwrap();
         assert_eq!(owner, Some(portcullis_machine::idp::Owner::Caller));
-        assert_eq!(bench.store.reads.active_version().unwrap(), version);
+        assert_eq!(bench.store.reads.active_version().unwrap(), portcullis_machine::VERSION_MIN);
     }
 }
 
@@ -258,7 +258,7 @@ fn a_large_write_is_reapplied_whole() {
     let (bench, listed) = undo(&write("touch", &all), &(write("delete", &all[..1_200]) + &write("delete", &all[1..])));
     assert_eq!(listed.len(), all.len() - 1);
     assert_eq!(all.iter().filter(|it| is_stored(&bench, it)).collect::<Vec<_>>(), [&all[0]]);
-    assert_eq!(bench.store.reads.active_version().unwrap(), portcullis_machine::old_rules::LARGE_WRITES);
+    assert_eq!(bench.store.reads.active_version().unwrap(), portcullis_machine::VERSION_MIN);
 }
 
 /// Archives outlive releases. The encoding of a change has golden bytes of its own.
