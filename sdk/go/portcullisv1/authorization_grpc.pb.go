@@ -53,7 +53,7 @@ type AuthorizationClient interface {
 	// Lists the permissions that a subject has on a resource.
 	// Errors: the evaluation errors, such as `DEPTH_EXCEEDED`.
 	LookupPermissions(ctx context.Context, in *LookupPermissionsRequest, opts ...grpc.CallOption) (*LookupPermissionsResponse, error)
-	// Evaluates a check and explains the decision.
+	// Evaluates a check and explains the decision. Needs `read` as well as `check`.
 	// Errors: `PERMISSION_NOT_FOUND` if neither the schema nor a role names the permission, and the other evaluation
 	// errors.
 	Explain(ctx context.Context, in *ExplainRequest, opts ...grpc.CallOption) (*ExplainResponse, error)
@@ -65,7 +65,7 @@ type AuthorizationClient interface {
 	LookupSubjects(ctx context.Context, in *LookupSubjectsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LookupSubjectsResponse], error)
 	// Streams the subjects that had a permission on a resource at any time in a period, each with its access interval and
 	// path. Subjects that lost the permission come first, in the order in which they lost it, followed by those that
-	// still had it at the end of the period.
+	// still had it at the end of the period. Needs `read`.
 	// Errors: `TIME_NOT_RETAINED` if the range starts before the retained history, `PAST_TOO_LONG` if it has too many
 	// changes, and `PAST_TOO_LARGE` if the tenant is too large to reconstruct.
 	LookupPastSubjects(ctx context.Context, in *LookupPastSubjectsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LookupPastSubjectsResponse], error)
@@ -231,7 +231,7 @@ type AuthorizationServer interface {
 	// Lists the permissions that a subject has on a resource.
 	// Errors: the evaluation errors, such as `DEPTH_EXCEEDED`.
 	LookupPermissions(context.Context, *LookupPermissionsRequest) (*LookupPermissionsResponse, error)
-	// Evaluates a check and explains the decision.
+	// Evaluates a check and explains the decision. Needs `read` as well as `check`.
 	// Errors: `PERMISSION_NOT_FOUND` if neither the schema nor a role names the permission, and the other evaluation
 	// errors.
 	Explain(context.Context, *ExplainRequest) (*ExplainResponse, error)
@@ -243,7 +243,7 @@ type AuthorizationServer interface {
 	LookupSubjects(*LookupSubjectsRequest, grpc.ServerStreamingServer[LookupSubjectsResponse]) error
 	// Streams the subjects that had a permission on a resource at any time in a period, each with its access interval and
 	// path. Subjects that lost the permission come first, in the order in which they lost it, followed by those that
-	// still had it at the end of the period.
+	// still had it at the end of the period. Needs `read`.
 	// Errors: `TIME_NOT_RETAINED` if the range starts before the retained history, `PAST_TOO_LONG` if it has too many
 	// changes, and `PAST_TOO_LARGE` if the tenant is too large to reconstruct.
 	LookupPastSubjects(*LookupPastSubjectsRequest, grpc.ServerStreamingServer[LookupPastSubjectsResponse]) error

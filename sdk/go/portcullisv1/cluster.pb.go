@@ -2852,6 +2852,7 @@ type SetLeaseConfigRequest struct {
 	// setting can change in the same call.
 	LeaderRegions []string `protobuf:"bytes,7,rep,name=leader_regions,json=leaderRegions,proto3" json:"leader_regions,omitempty"`
 	// The fields to change; by default those that are set. Only `leader_regions` may be named and empty, which clears it.
+	// In JSON, write `"updateMask": "leaderRegions"`.
 	UpdateMask    *fieldmaskpb.FieldMask `protobuf:"bytes,8,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

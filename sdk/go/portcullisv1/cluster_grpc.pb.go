@@ -48,7 +48,7 @@ type ClusterClient interface {
 	// Initializes a single-node cluster on the called node, which becomes the first voter.
 	// Errors: `ALREADY_INITIALISED` if the node already belongs to a cluster.
 	Init(ctx context.Context, in *InitRequest, opts ...grpc.CallOption) (*InitResponse, error)
-	// Returns the status of the cluster as the called node sees it. Not linearizable.
+	// Returns the status of the cluster as the called node sees it. Not linearizable. Needs `read` over `system`.
 	Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*StatusResponse, error)
 	// Adds the calling node to the cluster as a learner. Each node ID can join only once.
 	// Errors: `CLUSTER_CHANGE_REFUSED` if the join token is missing, unknown, expired or used, or the node ID is taken.
@@ -299,7 +299,7 @@ type ClusterServer interface {
 	// Initializes a single-node cluster on the called node, which becomes the first voter.
 	// Errors: `ALREADY_INITIALISED` if the node already belongs to a cluster.
 	Init(context.Context, *InitRequest) (*InitResponse, error)
-	// Returns the status of the cluster as the called node sees it. Not linearizable.
+	// Returns the status of the cluster as the called node sees it. Not linearizable. Needs `read` over `system`.
 	Status(context.Context, *StatusRequest) (*StatusResponse, error)
 	// Adds the calling node to the cluster as a learner. Each node ID can join only once.
 	// Errors: `CLUSTER_CHANGE_REFUSED` if the join token is missing, unknown, expired or used, or the node ID is taken.

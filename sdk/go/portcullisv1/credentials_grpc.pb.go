@@ -35,6 +35,7 @@ const (
 // Manages caller credentials and reports the caller's identity.
 type CredentialsClient interface {
 	// Creates an API key. The secret is returned only once and is not stored.
+	// Errors: `TENANT_NOT_FOUND` if `default_tenant` does not exist.
 	CreateApiKey(ctx context.Context, in *CreateApiKeyRequest, opts ...grpc.CallOption) (*CreateApiKeyResponse, error)
 	// Lists valid API keys.
 	ListApiKeys(ctx context.Context, in *ListApiKeysRequest, opts ...grpc.CallOption) (*ListApiKeysResponse, error)
@@ -140,6 +141,7 @@ func (c *credentialsClient) GetCurrentApiKey(ctx context.Context, in *GetCurrent
 // Manages caller credentials and reports the caller's identity.
 type CredentialsServer interface {
 	// Creates an API key. The secret is returned only once and is not stored.
+	// Errors: `TENANT_NOT_FOUND` if `default_tenant` does not exist.
 	CreateApiKey(context.Context, *CreateApiKeyRequest) (*CreateApiKeyResponse, error)
 	// Lists valid API keys.
 	ListApiKeys(context.Context, *ListApiKeysRequest) (*ListApiKeysResponse, error)

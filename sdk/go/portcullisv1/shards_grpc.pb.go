@@ -73,7 +73,8 @@ type ShardsClient interface {
 	UnblockCaller(ctx context.Context, in *UnblockCallerRequest, opts ...grpc.CallOption) (*UnblockCallerResponse, error)
 	// Returns the shard of each of some tenants. It needs only the root.
 	LocateTenants(ctx context.Context, in *LocateTenantsRequest, opts ...grpc.CallOption) (*LocateTenantsResponse, error)
-	// Starts moving a tenant to another shard, and returns at once. The cluster completes the move by itself. Safe to repeat.
+	// Starts moving a tenant to another shard, and returns at once. The cluster completes the move by itself.
+	// Asking again for the same move changes nothing, unless it was cancelled or the tenant has moved on.
 	// Errors: `TENANT_NOT_FOUND`, `SHARD_NOT_FOUND` or `SHARD_FORMING`; `SHARD_INVALID` for a built-in tenant, and
 	// `MOVE_UNFINISHED` during another move of the tenant.
 	MoveTenant(ctx context.Context, in *MoveTenantRequest, opts ...grpc.CallOption) (*MoveTenantResponse, error)
@@ -264,7 +265,8 @@ type ShardsServer interface {
 	UnblockCaller(context.Context, *UnblockCallerRequest) (*UnblockCallerResponse, error)
 	// Returns the shard of each of some tenants. It needs only the root.
 	LocateTenants(context.Context, *LocateTenantsRequest) (*LocateTenantsResponse, error)
-	// Starts moving a tenant to another shard, and returns at once. The cluster completes the move by itself. Safe to repeat.
+	// Starts moving a tenant to another shard, and returns at once. The cluster completes the move by itself.
+	// Asking again for the same move changes nothing, unless it was cancelled or the tenant has moved on.
 	// Errors: `TENANT_NOT_FOUND`, `SHARD_NOT_FOUND` or `SHARD_FORMING`; `SHARD_INVALID` for a built-in tenant, and
 	// `MOVE_UNFINISHED` during another move of the tenant.
 	MoveTenant(context.Context, *MoveTenantRequest) (*MoveTenantResponse, error)

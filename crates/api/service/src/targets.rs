@@ -74,6 +74,9 @@ impl Service {
         }
         let (call, message) = Call::new(self, request).await?.split();
         let tenant = wire::tenant(&message.tenant)?;
+        if message.id.is_empty() {
+            return Err(error::invalid("id", "give either `id` or `grant_id`"));
+        }
         let id: Label = wire::field("id", &message.id)?;
         let (max, after) = paging::parse("target-grants", message.page_size, &message.page_token)?;
         let source = call.source(&tenant, None).await?;

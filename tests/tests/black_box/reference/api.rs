@@ -11,6 +11,8 @@ use crate::methods::class_of;
 const PACKAGE: &str = "portcullis.v1.";
 const SOURCE: &str = "the comments in `proto/portcullis/v1`";
 const INDEX: &str = "api.md";
+const SEE_ALSO: &str = "See also the [rights](../operate/security.md#built-in-roles) and the
+[errors](errors.md), including the [evaluation errors](errors.md#checks-and-lookups) and the [schema errors](errors.md#schemas-and-relationships).";
 const APPLICATIONS: &str = "api-applications.md";
 const OPERATORS: &str = "api-operators.md";
 const GOVERNANCE: &str = "api-governance.md";
@@ -28,8 +30,9 @@ fn the_api_reference_is_current() -> anyhow::Result<()> {
             format!("[{}]({page}#{}-service)", service.name(), service.name().to_lowercase())
         };
         writeln!(index, "| [{audience}]({page}) | {} |", services.iter().map(link).collect::<Vec<_>>().join(", "))?;
-        let mut body =
-            format!("\nA method's [class]({INDEX}#methodclass) says how a call may be repeated.\n\n## Services\n");
+        let mut body = format!(
+            "\nA method's [class]({INDEX}#methodclass) says how a call may be repeated. {SEE_ALSO}\n\n## Services\n"
+        );
         for service in &services {
             body += &reference.service(page, service)?;
         }
