@@ -1,5 +1,6 @@
 //! `portcullis relationship import`: writes a file of relationships in batches.
 
+mod order;
 mod parse;
 mod spool;
 
@@ -17,10 +18,12 @@ use portcullis_machine::Command;
 use portcullis_machine::command::{Update, WriteRelationships};
 use portcullis_model::limit;
 use portcullis_wire::Message;
+use sha2::{Digest, Sha256};
 
 use super::tenant_copy::check_quotas;
 use super::{revision, write_options};
 use crate::args::Write;
+use order::{Order, Phase};
 use parse::Format;
 pub(super) use parse::TableOptions;
 use spool::Spool;
@@ -83,6 +86,7 @@ pub(crate) async fn run(client: &Client, global: &Global, import: Import) -> any
     let options = Some(write_options(import.write));
     let template = v1::LoadRelationshipsRequest { options, on_conflict: on_conflict.into(), ..Default::default() };
     let (mut last, calls) = validate(client, &import.file, &spool, format, template.clone()).await?;
+    let order = Order::new(client, &spool).await?;
     if import.dry_run {
         // Quotas count only new relationships, whatever happens to existing ones.
         let command = || {
@@ -95,7 +99,7 @@ pub(crate) async fn run(client: &Client, global: &Global, import: Import) -> any
     }
     let mut failure = None;
     if spool.count > 0 {
-        (last, failure) = load(client, &spool, template, calls).await?;
+        (last, failure) = load(client, &spool, &order, template, calls).await?;
     }
     if let Some(error) = failure {
         if last.written == 0 && error.kind() == Kind::Invalid {
@@ -137,14 +141,14 @@ pub(super) async fn validate(
 ) -> anyhow::Result<(v1::ImportRelationshipsResponse, Calls)> {
     let template = v1::LoadRelationshipsRequest { validate_only: true, ..template };
     let mut calls = Calls::One;
-    let (mut last, mut failure) = load(client, spool, template.clone(), calls).await?;
+    let (mut last, mut failure) = load(client, spool, &Order::default(), template.clone(), calls).await?;
     // Once the response has begun, a proxy can only reset the stream, which gives no reason.
     let may_be_cut_off = |error: &Error| matches!(error.reason(), "" | "MESSAGE_TOO_LARGE");
     // The node numbers the writes of each call, so a retry in other calls would not find the records of its key.
     let has_key = template.options.as_ref().is_some_and(|options| !options.idempotency_key.is_empty());
     if failure.as_ref().is_some_and(may_be_cut_off) && spool.bytes > PROXIED_CALL_BYTES_MAX as u64 && !has_key {
         calls = Calls::Short;
-        (last, failure) = load(client, spool, template, calls).await?;
+        (last, failure) = load(client, spool, &Order::default(), template, calls).await?;
     }
     if failure.as_ref().is_some_and(|error| error.reason().is_empty()) && spool.bytes > BATCH_BYTES_MAX as u64 {
         let remedy = if has_key { ", or omit `--idempotency-key`, which needs one call" } else { "" };
@@ -169,17 +173,20 @@ fn in_spool(error: &io::Error) -> io::Error {
 async fn load(
     client: &Client,
     spool: &Spool,
+    order: &Order,
     template: v1::LoadRelationshipsRequest,
     calls: Calls,
 ) -> io::Result<(v1::ImportRelationshipsResponse, Option<Error>)> {
-    let message = move |relationships| v1::LoadRelationshipsRequest { relationships, ..template.clone() };
     let unreadable = Arc::new(OnceLock::new());
-    let relationships = spool.relationships().map_while({
+    let messages = |phase| {
         let unreadable = Arc::clone(&unreadable);
-        move |record| record.map_err(|error| drop(unreadable.set(error))).ok().map(|(_, tuple)| tuple)
-    });
-    // An empty file still has its tenant and the caller's access checked.
-    let messages = batches(relationships.fuse(), BATCH_BYTES_MAX).chain((spool.count == 0).then(Vec::new)).map(message);
+        let batches = order.batches(spool, phase);
+        let batches = batches.map_while(move |batch| batch.map_err(|error| drop(unreadable.set(error))).ok());
+        let template = for_phase(template.clone(), phase);
+        let message = move |relationships| v1::LoadRelationshipsRequest { relationships, ..template.clone() };
+        // An empty file still has its tenant and the caller's access checked.
+        batches.fuse().chain((spool.count == 0).then(Vec::new)).map(message)
+    };
     let progress = ProgressBar::new(spool.count);
     let mut last = v1::ImportRelationshipsResponse::default();
     let mut send = async |messages: BoxStream<'static, v1::LoadRelationshipsRequest>| {
@@ -195,42 +202,65 @@ async fn load(
         }
         Ok::<_, Error>(())
     };
-    let mut failure = None;
-    if calls == Calls::One {
-        failure = send(stream::iter(messages).boxed()).await.err();
-    } else {
-        for call in groups(messages, usize::MAX, PROXIED_CALL_BYTES_MAX, Message::encoded_len) {
-            failure = send(stream::iter(call).boxed()).await.err();
-            if failure.is_some() {
+    let send_all = async {
+        for phase in order.phases() {
+            if unreadable.get().is_some() {
                 break;
             }
+            if calls == Calls::One {
+                send(stream::iter(messages(phase)).boxed()).await?;
+                continue;
+            }
+            for call in groups(messages(phase), usize::MAX, PROXIED_CALL_BYTES_MAX, |it| (1, it.encoded_len())) {
+                send(stream::iter(call).boxed()).await?;
+            }
         }
-    }
+        Ok(())
+    };
+    let failure = send_all.await.err();
     progress.finish_and_clear();
     unreadable.get().map_or(Ok((last, failure)), |error| Err(in_spool(error)))
 }
 
-/// Divides relationships into writes of at most `bytes_max` bytes, unless a single one is longer.
-fn batches(relationships: impl Iterator<Item = String>, bytes_max: usize) -> impl Iterator<Item = Vec<String>> {
-    groups(relationships, limit::UPDATES_MAX, bytes_max, String::len)
+/// Gives each phase before the last its own idempotency key, because the node numbers the writes of each call from zero.
+fn for_phase(mut template: v1::LoadRelationshipsRequest, phase: Phase) -> v1::LoadRelationshipsRequest {
+    if let Some(options) = &mut template.options
+        && !options.idempotency_key.is_empty()
+        && phase != Phase::Access
+    {
+        let digest = data_encoding::HEXLOWER.encode(&Sha256::digest(&options.idempotency_key));
+        options.idempotency_key = format!("{digest}-{}", phase as u8);
+    }
+    template
 }
 
-/// Divides items into groups within two limits, which only a single item exceeds.
+/// Packs sets of relationships into writes, which only a single set makes exceed the limits.
+fn batches(sets: impl Iterator<Item = io::Result<Vec<String>>>) -> impl Iterator<Item = io::Result<Vec<String>>> {
+    let size = |set: &io::Result<Vec<String>>| {
+        set.as_ref().map_or((1, 0), |set| (set.len(), set.iter().map(String::len).sum()))
+    };
+    let writes = groups(sets, limit::UPDATES_MAX, BATCH_BYTES_MAX, size);
+    writes.map(|sets| Ok(sets.into_iter().collect::<io::Result<Vec<_>>>()?.into_iter().flatten().collect()))
+}
+
+/// Divides items into groups within two limits, which only a single item exceeds. `size` returns an item's count and bytes.
 fn groups<T>(
     items: impl Iterator<Item = T>,
     count_max: usize,
     bytes_max: usize,
-    size: fn(&T) -> usize,
+    size: fn(&T) -> (usize, usize),
 ) -> impl Iterator<Item = Vec<T>> {
     let mut items = items.peekable();
     std::iter::from_fn(move || {
         let mut group = vec![items.next()?];
-        let mut bytes = size(&group[0]);
-        while group.len() < count_max
-            && let Some(next) = items.next_if(|next| bytes + size(next) <= bytes_max)
-        {
-            bytes += size(&next);
-            group.push(next);
+        let (mut count, mut bytes) = size(&group[0]);
+        while let Some((more_count, more_bytes)) = items.peek().map(size) {
+            count += more_count;
+            bytes += more_bytes;
+            if count > count_max || bytes > bytes_max {
+                break;
+            }
+            group.extend(items.next());
         }
         Some(group)
     })
@@ -243,9 +273,8 @@ mod tests {
     #[test]
     fn batches_are_bounded_by_count_and_by_bytes() {
         let sizes = |lengths: &[usize]| -> Vec<usize> {
-            batches(lengths.iter().map(|length| "x".repeat(*length)), BATCH_BYTES_MAX)
-                .map(|batch| batch.len())
-                .collect()
+            let sets = lengths.iter().map(|length| Ok(vec!["x".repeat(*length)]));
+            batches(sets).map(|batch| batch.unwrap().len()).collect()
         };
         assert_eq!(sizes(&vec![10; 2_500]), [1_000, 1_000, 500]);
         assert_eq!(sizes(&[1_024; 70]), [32, 32, 6]);

@@ -20,6 +20,7 @@ pub(super) struct Writer {
 }
 
 /// The distinct relationships of an import, in the order of their last occurrences.
+#[derive(Clone)]
 pub(in crate::command) struct Spool {
     file: Arc<File>,
     pub(super) count: u64,
