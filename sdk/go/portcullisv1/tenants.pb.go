@@ -1639,8 +1639,10 @@ type ListAccessChangesResponse struct {
 	Incomplete string `protobuf:"bytes,5,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
 	// Whether the tenant is an OpenFGA store with older models, which are not compared.
 	HasOlderModels bool `protobuf:"varint,6,opt,name=has_older_models,json=hasOlderModels,proto3" json:"has_older_models,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// In the last message, the kinds of access that may begin later and so are not compared, such as that of scheduled grants.
+	NotCompared   []string `protobuf:"bytes,7,rep,name=not_compared,json=notCompared,proto3" json:"not_compared,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListAccessChangesResponse) Reset() {
@@ -1713,6 +1715,13 @@ func (x *ListAccessChangesResponse) GetHasOlderModels() bool {
 		return x.HasOlderModels
 	}
 	return false
+}
+
+func (x *ListAccessChangesResponse) GetNotCompared() []string {
+	if x != nil {
+		return x.NotCompared
+	}
+	return nil
 }
 
 // A check whose result would change.
@@ -1915,7 +1924,7 @@ const file_portcullis_v1_tenants_proto_rawDesc = "" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12@\n" +
 	"\x06change\x18\x02 \x01(\v2(.portcullis.v1.ApplyConfigurationRequestR\x06change\x128\n" +
 	"\n" +
-	"time_limit\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\ttimeLimit\"\x8b\x02\n" +
+	"time_limit\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\ttimeLimit\"\xae\x02\n" +
 	"\x19ListAccessChangesResponse\x125\n" +
 	"\achanges\x18\x01 \x03(\v2\x1b.portcullis.v1.AccessChangeR\achanges\x12 \n" +
 	"\vconditional\x18\x02 \x01(\x04R\vconditional\x12-\n" +
@@ -1924,7 +1933,8 @@ const file_portcullis_v1_tenants_proto_rawDesc = "" +
 	"\n" +
 	"incomplete\x18\x05 \x01(\tR\n" +
 	"incomplete\x12(\n" +
-	"\x10has_older_models\x18\x06 \x01(\bR\x0ehasOlderModels\"\xc4\x01\n" +
+	"\x10has_older_models\x18\x06 \x01(\bR\x0ehasOlderModels\x12!\n" +
+	"\fnot_compared\x18\a \x03(\tR\vnotCompared\"\xc4\x01\n" +
 	"\fAccessChange\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x1e\n" +
 	"\n" +

@@ -27,8 +27,8 @@ pub struct Comparison {
     pub conditional: usize,
     /// Why some access was not compared.
     pub incomplete: Option<String>,
-    /// The kinds of access that the change may affect, and that no stored data shows.
-    pub not_compared: Vec<&'static str>,
+    /// The kinds of access that the change may affect, and that no check shows now.
+    pub not_compared: Vec<String>,
     /// The number of results that were compared.
     #[serde(skip)]
     pub combinations: usize,
@@ -101,6 +101,18 @@ pub struct Questions {
 impl Questions {
     pub fn add_permission(&mut self, of: &TypeName, name: &str) {
         self.permissions.entry(of.clone()).or_default().insert(name.to_owned());
+    }
+
+    /// Adds the kind of a subject.
+    pub fn add_subject(&mut self, subject: &Subject) {
+        match subject {
+            Subject::Object(Object { object_type, .. }) | Subject::Wildcard(object_type) => {
+                self.subject_types.insert(object_type.clone());
+            }
+            Subject::Userset { object, relation } => {
+                self.usersets.insert((object.object_type.clone(), relation.clone()));
+            }
+        }
     }
 
     /// Adds what the entries of a role give.

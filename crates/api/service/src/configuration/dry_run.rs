@@ -80,6 +80,7 @@ fn messages(
     let mut last = messages.pop().unwrap_or_else(|| with(&[]));
     last.conditional = comparison.conditional as u64;
     last.incomplete = comparison.incomplete.unwrap_or_default();
+    last.not_compared = comparison.not_compared;
     messages.push(last);
     messages
 }

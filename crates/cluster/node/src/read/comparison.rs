@@ -140,13 +140,16 @@ impl AccessChanges {
         }
         add_subjects(&mut questions, before);
 
-        let is_wanted = |of: &str| questions.permissions.keys().any(|wanted| wanted.as_str() == of);
+        let wanted: Vec<_> = questions.permissions.keys().cloned().collect();
+        let is_wanted = |of: &str| wanted.iter().any(|wanted| wanted.as_str() == of);
         let mut named: BTreeSet<Object> = questions.unnamed_objects().collect();
         let mut has_unread = false;
         if before.is_spilled() {
             let page = rows.relationships(&tenant, &TupleFilter::default(), None, SMALL_ROWS_MAX).map_err(failed)?;
             has_unread = page.next.is_some();
             for tuple in page.items {
+                // The index knows only the names that it has met since the node started.
+                questions.add_subject(&tuple.relationship.subject);
                 if let Subject::Object(object) | Subject::Userset { object, .. } = tuple.relationship.subject {
                     named.insert(object);
                 }
@@ -195,6 +198,9 @@ impl AccessChanges {
             let reason =
                 format!("the tenant is not in memory, so only its first {SMALL_ROWS_MAX} relationships were searched");
             comparison.incomplete.get_or_insert(reason);
+        }
+        if is_last && !self.questions.permissions.is_empty() {
+            comparison.not_compared = before.0.index().latent_access();
         }
         let has_older_models = before.0.index().schemas().count() > 2;
         Ok(ComparedPage { comparison, coverage: (self.compared, count), has_older_models, is_last })

@@ -1,6 +1,7 @@
 //! The in-memory index of one tenant.
 
 mod bulk;
+mod latent;
 mod models;
 mod release;
 mod routes;

@@ -12,6 +12,9 @@ use portcullis_storage::resident::TenantIndex;
 use super::Configuration;
 use crate::command::tenant_copy::COPIED_MAX;
 
+/// What no comparison of an OpenFGA store covers.
+pub(in crate::command) const OLDER_MODELS: &str = "checks that are pinned to an older model";
+
 /// The objects and permissions that a comparison ranges over.
 #[derive(Default)]
 pub(in crate::command) struct Universe {
@@ -69,16 +72,9 @@ impl Universe {
 
     pub(super) fn add(&mut self, resource: &Object, subject: &Subject) {
         self.objects.insert(resource.clone());
-        match subject {
-            Subject::Wildcard(object_type) => _ = self.questions.subject_types.insert(object_type.clone()),
-            Subject::Userset { object, relation } => {
-                self.questions.usersets.insert((object.object_type.clone(), relation.clone()));
-                self.objects.insert(object.clone());
-            }
-            Subject::Object(object) => {
-                self.questions.subject_types.insert(object.object_type.clone());
-                self.objects.insert(object.clone());
-            }
+        self.questions.add_subject(subject);
+        if let Subject::Object(object) | Subject::Userset { object, .. } = subject {
+            self.objects.insert(object.clone());
         }
     }
 

@@ -7,7 +7,7 @@ use futures::TryStreamExt;
 use portcullis_client::{Client, Error, v1};
 use portcullis_model::Object;
 
-use super::access::{Access, Change, Comparison};
+use super::access::{Access, Change, Comparison, OLDER_MODELS};
 use super::apply::{Plan, UNCHANGED};
 
 /// Compares access before and after a plan, or fails as the plan would. `time_limit` applies to a large tenant.
@@ -21,10 +21,10 @@ pub(super) async fn compare(client: &Client, plan: &Plan, time_limit: Option<Dur
         (old.entitlements != new.entitlements, "what can be requested under the changed entitlements"),
         (old.routes != new.routes, "which requests the changed route rules let pass"),
         (old.schema != new.schema, "access through contextual relationships, such as the groups in a token"),
-        (has_older_models, "checks that are pinned to an older model"),
+        (has_older_models, OLDER_MODELS),
     ] {
         if is_left_out {
-            comparison.not_compared.push(what);
+            comparison.not_compared.push(what.to_owned());
         }
     }
     Ok(comparison)
@@ -41,6 +41,7 @@ async fn on_node(client: &Client, plan: &Plan, time_limit: Option<Duration>) -> 
     while let Some(mut page) = pages.try_next().await? {
         comparison.changes.extend(page.changes.drain(..).map(from_message));
         comparison.conditional += usize::try_from(page.conditional).unwrap_or_default();
+        comparison.not_compared.append(&mut page.not_compared);
         if !page.incomplete.is_empty() {
             comparison.incomplete.get_or_insert_with(|| page.incomplete.clone());
         }

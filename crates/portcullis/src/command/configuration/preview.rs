@@ -9,7 +9,7 @@ use portcullis_model::TenantId;
 use portcullis_storage::resident::TenantIndex;
 
 use super::Stored;
-use super::access::{Comparison, Universe};
+use super::access::{Comparison, OLDER_MODELS, Universe};
 use super::sandbox::Sandbox;
 use crate::command::tenant_copy::TenantCopy;
 
@@ -53,8 +53,9 @@ impl Preview {
         }
         let after = self.sandbox.snapshot()?;
         let mut comparison = self.universe.compare([&*self.before, &*after], values::now());
+        comparison.not_compared = after.latent_access();
         if self.has_older_models {
-            comparison.not_compared.push("checks that are pinned to an older model");
+            comparison.not_compared.push(OLDER_MODELS.to_owned());
         }
         Ok(comparison)
     }

@@ -123,8 +123,11 @@ pub(in crate::command) fn access_lines(
     Comparison { changes, conditional, incomplete, not_compared, .. }: &Comparison,
 ) -> Vec<String> {
     let (gains, losses): (Vec<&Change>, Vec<&Change>) = changes.iter().partition(|change| change.is_gain());
-    let at_least = if incomplete.is_some() { "at least " } else { "" };
-    let mut lines = vec![format!("access: {at_least}{} gained, {at_least}{} lost", gains.len(), losses.len())];
+    let mut lines = vec![match incomplete {
+        None => format!("access: {} gained, {} lost", gains.len(), losses.len()),
+        Some(_) if changes.is_empty() => "access: unknown".to_owned(),
+        Some(_) => format!("access: at least {} gained, at least {} lost", gains.len(), losses.len()),
+    }];
     for (sign, changes) in [('+', gains), ('-', losses)] {
         for Change { subject, permission, resource, before, after } in changes.iter().take(ACCESS_LINES_MAX) {
             let note = match (before, after) {

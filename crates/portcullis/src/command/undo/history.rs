@@ -151,7 +151,7 @@ impl History {
         let planned: Vec<&Step> = self.items.iter().filter(|item| item.is_planned()).map(|item| &item.step).collect();
         // While there is a lock, many deletions count as giving access. The rehearsal shows whether they do.
         let gives_nothing = access.incomplete.is_none()
-            && access.not_compared.is_empty()
+            && !access.not_compared.iter().any(|what| what == crate::command::configuration::access::OLDER_MODELS)
             && access.conditional == 0
             && access.changes.iter().all(|change| change.after < change.before);
         let schemas = schema::all_stored(client, global).await?;
