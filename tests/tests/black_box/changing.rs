@@ -67,7 +67,7 @@ async fn the_guide_gives_no_wrong_answer_in_between() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_command_names_a_lost_ban_and_can_refuse_it() -> Result<()> {
+async fn every_command_refuses_a_schema_that_lifts_a_ban() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let folder = Folder::new(Some(&cluster))?;
     folder.write("schema.zed", CLINIC)?;
@@ -75,7 +75,7 @@ async fn every_command_names_a_lost_ban_and_can_refuse_it() -> Result<()> {
     run_all(&folder, "schema write schema.zed --fail-on-warn\nrole create doctor --permission record#*").await?;
     let commands = ["schema check schema.zed", "schema write schema.zed", "apply -f model.yaml", "validate schema.zed"];
     for (schema, says, commands) in [
-        (CLINIC.replace("relation blocked", "relation barred"), "`parent->blocked` subtracts nobody", &commands[..]),
+        (CLINIC.replace("relation blocked", "relation barred"), "the ban `parent->blocked`", &commands[..]),
         (
             CLINIC.replace("permission edit", "permission amend"),
             "still give it to every holder: `doctor`",
@@ -84,8 +84,9 @@ async fn every_command_names_a_lost_ban_and_can_refuse_it() -> Result<()> {
     ] {
         folder.write("schema.zed", schema)?;
         for command in commands {
-            let ran = folder.run(&format!("{command} --fail-on-warn")).await?;
-            assert!(ran.status == Some(2) && ran.stderr.contains(says), "{command}: {ran:?}");
+            let ran = folder.run(command).await?;
+            let output = format!("{}{}", ran.stdout, ran.stderr);
+            assert!(ran.status != Some(0) && output.contains(says), "{command}: {ran:?}");
         }
         assert_eq!(folder.run("schema read").await?.done().trim(), CLINIC);
     }
@@ -94,11 +95,69 @@ async fn every_command_names_a_lost_ban_and_can_refuse_it() -> Result<()> {
         ("grant user:ann doctor recrod:1", "no type `recrod`"),
         ("lock add usr:ann --reason test", "no type `usr`"),
         ("entitlement create e --role doctor --scope wart:a --who user:ann", "no type `wart`"),
-        ("schema write schema.zed", "`record#edit` is deleted"),
     ] {
         let ran = folder.run(command).await?;
         assert!(ran.status == Some(0) && ran.stderr.contains(says), "{command}: {ran:?}");
     }
+    folder.write("model.yaml", "schemaFile: schema.zed\nroles: { doctor: { permissions: [record#amend] } }")?;
+    run_all(&folder, "apply -f model.yaml").await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dry_run_names_the_access_that_may_begin_later() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let folder = Folder::new(Some(&cluster))?;
+    folder.write("model.yaml", "roles: { viewer: { permissions: [doc#view, doc#delete] } }")?;
+    run_all(&folder, "role create viewer --permission doc#view\ngrant user:ann viewer doc:plan").await?;
+    let dry_run = async || anyhow::Ok(folder.run("apply -f model.yaml --dry-run").await?.stdout);
+    let report = dry_run().await?;
+    assert!(report.contains("+ user:ann delete doc:plan") && !report.contains("not compared"), "{report}");
+    for (command, says) in [
+        ("grant user:bob viewer doc:plan --from 2120-01-01T00:00:00Z", "not compared: access through scheduled grants"),
+        ("deactivation add user:ann", "not compared: access that a lock or a deactivation denies now"),
+    ] {
+        run_all(&folder, command).await?;
+        let report = dry_run().await?;
+        assert!(report.contains(says), "{report}");
+    }
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_never_admits_a_user_whom_it_bans() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let folder = Folder::new(Some(&cluster))?;
+    folder.write(
+        "schema.zed",
+        "definition user {} definition group { relation member: user | group#member }
+         definition org { relation banned: user }
+         definition doc { relation org: org  relation viewer: user | group#member  relation banned: user | group#member
+             permission view = viewer - banned - org->banned }",
+    )?;
+    run_all(&folder, "schema write schema.zed\nrelationship create doc:plan#viewer@group:staff#member").await?;
+    let mut rows = "group:staff#member@user:ann\ngroup:staff#member@user:dan\ngroup:staff#member@user:fay\n".to_owned();
+    rows += "doc:plan#viewer@user:eve\ndoc:plan#viewer@user:gus\n";
+    for number in 0..1_500 {
+        writeln!(rows, "doc:d{number}#viewer@user:bob\ngroup:staff#member@user:e{number}")?;
+    }
+    rows += "group:out#member@user:dan\ngroup:temps#member@user:fay\ngroup:out#member@group:temps#member\n";
+    rows +=
+        "doc:plan#banned@user:eve\ndoc:plan#banned@group:out#member\norg:acme#banned@user:gus\ndoc:plan#org@org:acme\n";
+    let imported = folder.pipe("relationship import - --idempotency-key once", rows.as_bytes()).await?.done();
+    let last: u64 =
+        imported.trim().strip_prefix("3012 read, 3012 created at revision ").context(imported.clone())?.parse()?;
+    let allows = async |user: &str, at: u64| {
+        anyhow::Ok(folder.run(&format!("check user:{user} view doc:plan --at {at}")).await?.stdout.starts_with("ALLOW"))
+    };
+    assert!(allows("ann", last).await?);
+    for at in last.saturating_sub(8)..=last {
+        for banned in ["dan", "eve", "fay", "gus"] {
+            assert!(!allows(banned, at).await?, "{banned} at {at}");
+        }
+    }
+    let repeated = folder.pipe("relationship import - --idempotency-key once", rows.as_bytes()).await?.done();
+    assert_eq!(repeated, imported);
     cluster.finish()
 }
 

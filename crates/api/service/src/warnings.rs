@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use portcullis_model::{LockTarget, Object, Permission, PermissionPattern, Subject, TypeName};
+use portcullis_model::{LockTarget, Object, PermissionPattern, Subject, TypeName};
 use portcullis_schema::{Hierarchy, Link, Schema};
 use portcullis_wire::v1;
 
@@ -73,14 +73,6 @@ impl From<v1::Entitlement> for Granted {
     }
 }
 
-/// A deleted permission that restricted grants.
-struct Dropped {
-    permission: Permission,
-    restriction: String,
-    /// The roles that still give it.
-    roles: Vec<String>,
-}
-
 /// Collects the warnings under one schema.
 pub struct Warnings<'a> {
     schema: &'a Schema,
@@ -90,7 +82,6 @@ pub struct Warnings<'a> {
     seen_patterns: BTreeSet<PermissionPattern>,
     seen_scopes: BTreeSet<(String, TypeName)>,
     of_bans: Vec<String>,
-    dropped: Vec<Dropped>,
     of_roles: Vec<String>,
     /// By the missing name.
     of_names: BTreeMap<String, String>,
@@ -108,7 +99,6 @@ impl<'a> Warnings<'a> {
             seen_patterns: BTreeSet::new(),
             seen_scopes: BTreeSet::new(),
             of_bans: Vec::new(),
-            dropped: Vec::new(),
             of_roles: Vec::new(),
             of_names: BTreeMap::new(),
             of_scopes: BTreeMap::new(),
@@ -125,12 +115,9 @@ impl<'a> Warnings<'a> {
         self.finish()
     }
 
-    /// Examines the schema itself, and what it lacks of the one that it replaces. This comes before any role is added.
+    /// Examines the bans of the schema, which replaces `old`.
     pub fn add_schema(&mut self, old: Option<&Schema>) {
         self.of_bans = self.schema.ineffective_bans(old);
-        let dropped = old.into_iter().flat_map(|old| old.dropped_restrictions(self.schema));
-        self.dropped =
-            dropped.map(|(permission, restriction)| Dropped { permission, restriction, roles: Vec::new() }).collect();
     }
 
     /// Examines a subject or a scope. `place` says what names it, such as "a grant".
@@ -157,12 +144,7 @@ impl<'a> Warnings<'a> {
     /// Examines a role's own permissions.
     pub fn add_role(&mut self, role: v1::Role) {
         for pattern in patterns(&role) {
-            let mut is_dropped = false;
-            for dropped in self.dropped.iter_mut().filter(|dropped| gives(&pattern, &dropped.permission)) {
-                is_dropped |= matches!(pattern, PermissionPattern::One(_));
-                dropped.roles.push(role.id.clone());
-            }
-            if !is_dropped && self.seen_patterns.insert(pattern.clone()) {
+            if self.seen_patterns.insert(pattern.clone()) {
                 let bypassed = self.schema.bypassed_by(&pattern).map(|bypass| bypass.to_string());
                 let texts = bypassed.chain(unknown(self.schema, &pattern)).take(WARNINGS_MAX + 1 - self.of_roles.len());
                 self.of_roles.extend(texts.map(|text| format!("role `{}`: {text}", role.id)));
@@ -206,8 +188,7 @@ impl<'a> Warnings<'a> {
 
     pub fn finish(self) -> Vec<String> {
         let of_scopes = self.of_scopes.into_iter().map(|(remedy, problem)| format!("{problem}: {remedy}")).collect();
-        let of_bans = self.dropped.into_iter().filter_map(Dropped::warning).chain(self.of_bans).collect();
-        let mut lists = [of_bans, self.of_roles, of_scopes, self.of_names.into_values().collect(), self.others];
+        let mut lists = [self.of_bans, self.of_roles, of_scopes, self.of_names.into_values().collect(), self.others];
         for list in lists.iter_mut().filter(|list| list.len() > WARNINGS_MAX) {
             list.truncate(WARNINGS_MAX);
             list.push("further warnings of this kind are left out".to_owned());
@@ -327,27 +308,6 @@ impl<'a> Warnings<'a> {
             self.roles.insert(id, role);
         }
         Ok(())
-    }
-}
-
-impl Dropped {
-    fn warning(self) -> Option<String> {
-        let Self { permission, restriction, mut roles } = self;
-        roles.dedup();
-        let more = if roles.len() > ROLES_LISTED_MAX { " and others" } else { "" };
-        let names = roles.chunks(ROLES_LISTED_MAX).next()?.join("`, `");
-        let name = &permission.name;
-        Some(format!(
-            "`{permission}` is deleted, and with it the restriction `{restriction}`, but these roles still give it to every holder: \
-             `{names}`{more}. First remove it from them, or keep it as `permission {name} = granted & nil`"
-        ))
-    }
-}
-
-fn gives(pattern: &PermissionPattern, permission: &Permission) -> bool {
-    match pattern {
-        PermissionPattern::One(one) => one == permission,
-        PermissionPattern::All(object_type) => *object_type == permission.object_type,
     }
 }
 

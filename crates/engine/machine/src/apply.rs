@@ -217,6 +217,7 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
     let (mut outcome, mut effects) = command.decide(context)?;
     if matches!(command, Command::WriteSchema(_) | Command::WriteModel(_) | Command::ApplyConfiguration(_)) {
         write_schema::check_declarations(context, &effects)?;
+        crate::invariant::bans::check(context, &effects)?;
     }
     if context.is_gated {
         let parties = command.declaration().parties;

@@ -5,6 +5,7 @@
 
 pub(crate) mod administrators;
 pub(crate) mod admission;
+pub(crate) mod bans;
 pub(crate) mod custom_roles;
 pub(crate) mod guards;
 pub(crate) mod lock_paths;

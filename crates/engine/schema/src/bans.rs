@@ -1,39 +1,68 @@
-//! Bans that stop applying because a name no longer resolves. Such schemas are legal, so they get warnings.
+//! Bans that do not apply because a name does not resolve.
+//!
+//! INVARIANT: `apply` refuses writes by [`Schema::broken_ban`] and [`Schema::dropped_restrictions`], so a change to what they find needs a
+//! new cluster version.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use portcullis_model::{Permission, TypeName};
 
 use crate::expression::{Arrow, Expression};
 use crate::schema::{self, Definition, Schema};
 
+/// An arrow that takes access away.
+struct Ban<'a> {
+    of: &'a TypeName,
+    permission: &'a schema::Permission,
+    arrow: &'a Arrow,
+}
+
 impl Schema {
-    /// Describes each subtracted arrow that leads to nothing, or that misses a type which it did not miss in the `old` schema.
+    /// Describes the first ban that replacing `old` with this schema breaks. A flaw that `old` has too is not reported.
+    pub fn broken_ban(&self, old: Option<&Self>) -> Option<String> {
+        let older_flaws: Vec<Ban<'_>> =
+            old.map_or_default(|old| old.bans().filter(|ban| old.is_dangling(ban)).collect());
+        for ban in self.bans() {
+            let (with, without) = self.targets(ban.of, ban.arrow);
+            let (had, _) = old.map_or_default(|old| old.targets(ban.of, ban.arrow));
+            let target = &ban.arrow.target;
+            if let Some(lost) = without.intersection(&had).next() {
+                return Some(format!(
+                    "{ban} would no longer apply through `{lost}`, which loses `{target}`: change the ban too, or keep `{target}`"
+                ));
+            }
+            // A type that is new may be a renamed one.
+            let is_new_type = old.is_none_or(|old| old.definition(ban.of).is_none());
+            let is_same = |older: &Ban<'_>| {
+                older.arrow.to_string() == ban.arrow.to_string() && (is_new_type || older.of == ban.of)
+            };
+            if with.is_empty() && !older_flaws.iter().any(is_same) {
+                return Some(ban.subtracts_nobody());
+            }
+        }
+        None
+    }
+
+    /// Describes the flaws of bans that no write is refused for: a model's, older ones, and a new type that does not pass a ban on.
     pub fn ineffective_bans(&self, old: Option<&Self>) -> Vec<String> {
         let mut found = Vec::new();
-        for (of, permission) in self.definitions().flat_map(|it| it.permissions().iter().map(|one| (it.name(), one))) {
-            for (leaf, is_subtracted) in permission.expression.leaves() {
-                let Expression::Arrow(arrow) = leaf else { continue };
-                if !is_subtracted && !self.takes_away(of, permission.name.as_str()) {
-                    continue;
-                }
-                let (with, without) = self.targets(of, arrow);
-                let (had, lacked) = old.map_or_default(|old| old.targets(of, arrow));
-                let place = format!("`{of}#{}`: the ban `{arrow}`", permission.name);
-                let target = &arrow.target;
-                if with.is_empty() {
-                    found.push(format!(
-                        "{place} subtracts nobody, because no type that it reaches has `{target}`: correct the name"
-                    ));
-                } else if let Some(lost) = without.intersection(&had).next() {
-                    found.push(format!(
-                        "{place} no longer applies through `{lost}`, which has lost `{target}`: restore it"
-                    ));
-                } else if let Some(added) = without.difference(&lacked).next().filter(|_| !had.is_empty()) {
-                    found.push(format!(
-                        "{place} does not apply through `{added}`, which has no `{target}`: define it there, to pass the ban on"
-                    ));
-                }
+        if self.is_model() {
+            found.extend(self.broken_ban(old));
+        }
+        let Some(old) = old else { return found };
+        for ban in self.bans() {
+            let (_, without) = self.targets(ban.of, ban.arrow);
+            let (had, lacked) = old.targets(ban.of, ban.arrow);
+            if self.is_dangling(&ban) && had.is_empty() && !lacked.is_empty() {
+                found.push(ban.subtracts_nobody());
+            } else if !had.is_empty()
+                && let Some(added) = without.iter().find(|of| !had.contains(*of) && !lacked.contains(*of))
+            {
+                let target = &ban.arrow.target;
+                found.push(format!(
+                    "{ban} does not apply through `{added}`, which has no `{target}`: define it there, to pass the ban on"
+                ));
             }
         }
         found
@@ -57,6 +86,24 @@ impl Schema {
         found
     }
 
+    fn bans(&self) -> impl Iterator<Item = Ban<'_>> {
+        let mut found = Vec::new();
+        for (of, permission) in self.definitions().flat_map(|it| it.permissions().iter().map(|one| (it.name(), one))) {
+            for (leaf, is_subtracted) in permission.expression.leaves() {
+                if let Expression::Arrow(arrow) = leaf
+                    && (is_subtracted || self.takes_away(of, permission.name.as_str()))
+                {
+                    found.push(Ban { of, permission, arrow });
+                }
+            }
+        }
+        found.into_iter()
+    }
+
+    fn is_dangling(&self, ban: &Ban<'_>) -> bool {
+        self.targets(ban.of, ban.arrow).0.is_empty()
+    }
+
     /// Returns the types at the end of an arrow: those that have its target, and those that lack it.
     fn targets<'a>(&'a self, from: &'a TypeName, arrow: &Arrow) -> (BTreeSet<&'a TypeName>, BTreeSet<&'a TypeName>) {
         self.reached_by(from, arrow).into_iter().partition(|name| {
@@ -68,6 +115,21 @@ impl Schema {
         arrow.steps.iter().fold(BTreeSet::from([from]), |types, step| {
             types.into_iter().flat_map(|it| self.related(it, &step.relation)).map(Definition::name).collect()
         })
+    }
+}
+
+impl Ban<'_> {
+    fn subtracts_nobody(&self) -> String {
+        format!(
+            "{self} subtracts nobody, because no type that it reaches has `{}`: correct the name",
+            self.arrow.target
+        )
+    }
+}
+
+impl fmt::Display for Ban<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "`{}#{}`: the ban `{}`", self.of, self.permission.name, self.arrow)
     }
 }
 
@@ -98,13 +160,26 @@ mod tests {
             "permission ban = parent->blocked permission view = viewer - ban",
         ] {
             let old = schema("blocked", "blocked", record);
-            assert_eq!(old.ineffective_bans(Some(&old)), [""; 0]);
-            assert!(schema("barred", "barred", record).ineffective_bans(None)[0].contains("subtracts nobody"));
+            assert_eq!(old.broken_ban(Some(&old)), None);
+            let dangling = schema("barred", "barred", record);
+            assert!(dangling.broken_ban(None).unwrap().contains("subtracts nobody"));
+            assert!(dangling.broken_ban(Some(&old)).unwrap().contains("loses `blocked`"));
             let partly = schema("blocked", "barred", record);
-            assert!(partly.ineffective_bans(Some(&old))[0].contains("through `patient`"));
+            assert!(partly.broken_ban(Some(&old)).unwrap().contains("through `patient`"));
+            assert_eq!(partly.broken_ban(Some(&partly)), None);
             assert_eq!(partly.ineffective_bans(Some(&partly)), [""; 0]);
         }
-        assert_eq!(schema("a", "a", "permission view = viewer + parent->b").ineffective_bans(None), [""; 0]);
+        assert_eq!(schema("a", "a", "permission view = viewer + parent->b").broken_ban(None), None);
+    }
+
+    #[test]
+    fn an_older_flaw_is_only_a_warning() {
+        let old = schema("a", "a", "permission view = viewer - parent->b");
+        let new = schema("a", "c", "permission read = viewer - parent->b");
+        assert_eq!(new.broken_ban(Some(&old)), None);
+        assert!(new.ineffective_bans(Some(&old))[0].contains("subtracts nobody"));
+        let another = schema("a", "a", "permission view = viewer - parent->b - parent->d");
+        assert!(another.broken_ban(Some(&old)).unwrap().contains("`parent->d`"));
     }
 
     #[test]

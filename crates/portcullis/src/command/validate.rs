@@ -116,6 +116,12 @@ async fn validate(path: &Path, now: Timestamp) -> anyhow::Result<Found> {
         let place = || format!("line {}: lock on `{}`", target.referenced.line(), target.value.0);
         dataset.check_known(target.value.0.as_subject()).with_context(place)?;
     }
+    if let Some(schema) = &dataset.schema
+        && !schema.is_model()
+        && let Some(problem) = schema.broken_ban(None)
+    {
+        anyhow::bail!("invalid schema: {problem}");
+    }
     for fact in grants::facts(&configuration, &file, now)? {
         dataset.memory.put(&fact);
     }

@@ -65,11 +65,10 @@ pub(super) async fn find(client: &Client, change: Change<'_>) -> Vec<String> {
 
 /// Prints the warnings about a schema that is to replace the stored one, and fails if they must stop the write.
 pub(super) async fn examine_schema(client: &Client, new: &Schema, strictness: Strictness) -> anyhow::Result<()> {
-    let mut warnings = Warnings::new(new);
+    let warnings = Warnings::new(new);
     match readable_schema(client).await {
         Ok(old) => output::warnings(&warnings.about(&Remote(client), Change::Schema(old.as_ref())).await),
         Err(why) => {
-            warnings.add_schema(None);
             let unknown = strictness.fail_on_warn.then(|| format!("cannot compare the schema with the tenant: {why}"));
             output::warnings(&warnings.finish().into_iter().chain(unknown).collect::<Vec<_>>());
         }

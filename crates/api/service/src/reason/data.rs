@@ -94,7 +94,7 @@ reasons! {
             "The relation, caveat or expiration requires a schema.",
             "Write one, or use `member` for groups and `parent` for scopes.";
         SCHEMA_INVALID: InvalidArgument,
-            "The schema is invalid. The message lists each problem with its location.",
+            "The schema is invalid, or would lift a ban. The message names each problem.",
             "Fix the listed problems.";
         SCHEMA_IN_USE: FailedPrecondition,
             "The new schema does not allow some stored relationships or locks. The message gives examples.",
