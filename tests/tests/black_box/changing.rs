@@ -100,7 +100,8 @@ async fn every_command_refuses_a_schema_that_lifts_a_ban() -> Result<()> {
         assert!(ran.status == Some(0) && ran.stderr.contains(says), "{command}: {ran:?}");
     }
     folder.write("model.yaml", "schemaFile: schema.zed\nroles: { doctor: { permissions: [record#amend] } }")?;
-    run_all(&folder, "apply -f model.yaml").await?;
+    let together = folder.run("apply -f model.yaml").await?;
+    assert_eq!(together.status, Some(0), "{together:?}");
     cluster.finish()
 }
 

@@ -115,9 +115,12 @@ impl<'a> Warnings<'a> {
         self.finish()
     }
 
-    /// Examines the bans of the schema, which replaces `old`.
+    /// Examines the bans of the schema, which replaces `old`. This comes before any role is added.
     pub fn add_schema(&mut self, old: Option<&Schema>) {
         self.of_bans = self.schema.ineffective_bans(old);
+        // The node refuses a role's use of these. The usual advice, to declare the permission, would lift its ban.
+        let dropped = old.into_iter().flat_map(|old| old.dropped_restrictions(self.schema));
+        self.seen_patterns.extend(dropped.map(|(permission, _)| PermissionPattern::One(permission)));
     }
 
     /// Examines a subject or a scope. `place` says what names it, such as "a grant".
