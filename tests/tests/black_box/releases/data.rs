@@ -201,7 +201,8 @@ pub(super) async fn for_each(
 }
 
 pub(super) fn revision_of(answer: &Value) -> anyhow::Result<u64> {
-    answer["position"]["revision"].as_u64().with_context(|| format!("{answer} has no revision"))
+    let position = &answer.get("evaluation").unwrap_or(answer)["position"];
+    position["revision"].as_u64().with_context(|| format!("{answer} has no revision"))
 }
 
 /// Checks that a tenant export has every record of an older one.
