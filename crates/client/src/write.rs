@@ -94,6 +94,7 @@ pub(crate) fn retry_of_updates(message: &WriteRelationshipsRequest, declared: Re
 }
 
 /// A second transfer to any voter could hand the leadership back, but one to a named voter changes nothing.
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "every method's rule has this signature")]
 pub(crate) fn retry_of_transfer(message: &TransferLeaderRequest, declared: Retry) -> Retry {
     if message.to == 0 { declared } else { Retry::Plain }
 }

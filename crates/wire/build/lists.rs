@@ -58,7 +58,9 @@ fn client_row(method: &MethodDescriptor) -> String {
 fn documentation(method: &MethodDescriptor) -> String {
     let file = method.parent_file();
     let mut locations = file.file_descriptor_proto().source_code_info.iter().flat_map(|info| &info.location);
-    let comment = locations.find(|it| it.path == method.path()).map_or_default(|it| it.leading_comments());
+    let comment = locations
+        .find(|it| it.path == method.path())
+        .map_or_default(prost_types::source_code_info::Location::leading_comments);
     let comment = comment.split_whitespace().collect::<Vec<_>>().join(" ");
     let common = "[common errors](Error#common-errors)";
     match comment.split_once(" Errors: ") {

@@ -223,11 +223,11 @@ impl Draw<'_> {
             ("GrantFilter" | "LeaseRoster", _) => 0.45,
             ("ListEntitlementsRequest", "who") => 0.2,
             ("ListTargetGrantsRequest", "id" | "grant_id") => 0.55,
-            ("CreateWebhookRequest", "format") => 0.4,
             ("CreateTenantRequest", "shard") => 0.15,
             ("CreateTenantRequest", "region") => 0.03,
-            ("CreateApiKeyRequest", "default_tenant") => 0.4,
-            ("ExplainRequest" | "LookupPermissionsRequest", "relationships") => 0.4,
+            ("CreateWebhookRequest", "format")
+            | ("CreateApiKeyRequest", "default_tenant")
+            | ("ExplainRequest" | "LookupPermissionsRequest", "relationships") => 0.4,
             (name, _) if name.ends_with("Filter") && field != "subject_type" => 0.3,
             _ => match FIXED.iter().find(|(name, _)| *name == field) {
                 Some((_, probability)) => *probability,

@@ -300,10 +300,8 @@ fn is_bare(page_token: &str) -> bool {
 }
 
 fn refuses_token(answer: Result<(), portcullis_client::Error>) -> anyhow::Result<()> {
-    ensure!(
-        answer.as_ref().is_err_and(|error| error.to_string().contains("unchanged")),
-        "a bare token gave {answer:?}"
-    );
+    let error = answer.err().context("a bare token was accepted")?;
+    ensure!(error.to_string().contains("unchanged"), "a bare token gave {error:?}");
     Ok(())
 }
 

@@ -224,7 +224,7 @@ async fn check_hashes(clients: &[Client], shard: &str) -> anyhow::Result<()> {
     let v1::StateHashResponse { revision, hash, .. } =
         clients[0].for_shard(shard).state_hash(v1::StateHashRequest::default()).await?;
     for client in clients {
-        let other = client.for_shard(shard).state_hash(v1::StateHashRequest { revision, ..Default::default() }).await?;
+        let other = client.for_shard(shard).state_hash(v1::StateHashRequest { revision }).await?;
         ensure!(other.hash == hash, "the replicas of {shard} differ at revision {revision}");
     }
     Ok(())

@@ -75,7 +75,7 @@ async fn run(channel: Channel, mut queued: mpsc::Receiver<Option<Call>>, receipt
         let (chunks, sent) = mpsc::unbounded_channel();
         match client(channel.clone()).exchange(UnboundedReceiverStream::new(sent)).await {
             Ok(responses) => {
-                Stream::new(chunks, Arc::clone(&receipts)).run(call, responses.into_inner(), &mut queued).await
+                Stream::new(chunks, Arc::clone(&receipts)).run(call, responses.into_inner(), &mut queued).await;
             }
             Err(status) => {
                 fail(call, &status);

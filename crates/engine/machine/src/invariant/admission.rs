@@ -60,10 +60,9 @@ pub(crate) fn check<S: State>(context: &Context<'_, S>, parties: Parties, effect
         for request in requests(effects) {
             if matches!(request.state, RequestState::Approved { .. })
                 && let Some(old) = context.state.access_request(context.tenant, &request.id)?
+                && old.state == RequestState::Pending
             {
-                if old.state == RequestState::Pending {
-                    check_requester(context, request)?;
-                }
+                check_requester(context, request)?;
             }
         }
     }

@@ -35,12 +35,12 @@ pub(crate) fn check<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> R
     for (permission, restriction) in dropped {
         let giving = roles.iter().filter(|role| role.permissions.iter().any(|pattern| gives(pattern, &permission)));
         let names: Vec<&str> = giving.map(|role| role.id.as_str()).collect();
-        let Some(named) = names.chunks(NAMED_MAX).next() else { continue };
+        let Some(listed) = names.chunks(NAMED_MAX).next() else { continue };
         let more = if names.len() > NAMED_MAX { " and others" } else { "" };
         let problem = format!(
             "`{permission}` is deleted, and with it the restriction `{restriction}`, but these roles would still give it to every \
              holder: `{}`{more}. First remove it or its wildcard from them, or keep it as `permission {} = granted & nil`",
-            named.join("`, `"),
+            listed.join("`, `"),
             permission.name
         );
         return Err(Refusal::SchemaInvalid(problem).into());
