@@ -89,7 +89,7 @@ pub use tenant::Tenant;
 pub use terms::{GrantConstraints, Label, Renewal};
 pub use time::{Clock, Timestamp, Window, WindowError};
 pub use trust::{CertificateAuthority, Fingerprint, JoinToken, JoinTokenId, NODE_CERTIFICATE_ALPN, TrustBundle};
-pub use tuple::{CaveatUse, Qualifier, Tuple, TupleError};
+pub use tuple::{CaveatUse, KEPT, Qualifier, Tuple, TupleError};
 pub use value::{Context, ContextError, Double, Value};
 pub use webhook::{DeadLetter, EventKind, EventKindError, EventPlace, Webhook, WebhookId, WebhookProgress, WebhookUrl};
 pub use witnessed_head::WitnessedHead;

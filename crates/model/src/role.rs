@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{PermissionPattern, Revision, RoleId};
+use crate::{Permission, PermissionPattern, Revision, RoleId};
 
 /// A named set of permissions, including those of the roles that it inherits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,4 +19,13 @@ pub struct Role {
     pub created: Revision,
     /// The revision at which the role was last changed.
     pub modified: Revision,
+}
+
+impl Role {
+    /// Returns whether the role itself lists a permission, by name or by its wildcard.
+    pub fn lists(&self, permission: &Permission) -> bool {
+        let patterns =
+            [PermissionPattern::One(permission.clone()), PermissionPattern::All(permission.object_type.clone())];
+        patterns.iter().any(|pattern| self.permissions.contains(pattern))
+    }
 }

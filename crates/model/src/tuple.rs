@@ -1,5 +1,6 @@
 //! Relationships with their caveat and expiry.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
@@ -51,10 +52,45 @@ pub enum TupleError {
     },
 }
 
+/// The mark of a relationship that an offboarding kept. It takes the place of the caveat's name, or precedes it as a prefix, so that
+/// every API and file format carries it.
+pub const KEPT: &str = "portcullis_kept";
+
 impl Qualifier {
     /// Returns whether there is neither a caveat nor an expiry.
     pub fn is_none(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Returns whether an offboarding kept the relationship, so that it carries bans and locks but gives no access.
+    pub fn is_kept(&self) -> bool {
+        let rest = self.caveat.as_ref().and_then(|caveat| caveat.name.as_str().strip_prefix(KEPT));
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
+
+    /// Adds the mark [`KEPT`]. A caveat whose name leaves no room for it is dropped, so that a ban always applies.
+    #[must_use]
+    pub fn marked(self) -> Self {
+        if self.is_kept() {
+            return self;
+        }
+        let prefixed = self.caveat.and_then(|CaveatUse { name, context }| {
+            Some(CaveatUse { name: format!("{KEPT}/{name}").parse().ok()?, context })
+        });
+        let alone = || KEPT.parse().ok().map(|name| CaveatUse { name, context: Context::default() });
+        Self { caveat: prefixed.or_else(alone), expires: self.expires }
+    }
+
+    /// Returns the caveat and the expiry without the mark [`KEPT`].
+    pub fn unmarked(&self) -> Cow<'_, Self> {
+        let Some(CaveatUse { name, context }) = self.caveat.as_ref().filter(|_| self.is_kept()) else {
+            return Cow::Borrowed(self);
+        };
+        let name = name.as_str().split_once('/').and_then(|(_, own)| own.parse().ok());
+        Cow::Owned(Self {
+            caveat: name.map(|name| CaveatUse { name, context: context.clone() }),
+            expires: self.expires,
+        })
     }
 }
 
@@ -166,6 +202,21 @@ mod tests {
             [("a:b#c@d:e#...", "a:b#c@d:e"), ("a:b#c@d:e#...[f]", "a:b#c@d:e[f]"), ("a:b#c@d:e[f:{ }]", "a:b#c@d:e[f]")]
         {
             assert_eq!(text.parse::<Tuple>().unwrap().to_string(), printed);
+        }
+    }
+
+    #[test]
+    fn the_mark_keeps_the_caveat_and_the_expiry() {
+        for (own, marked) in [
+            ("", "[portcullis_kept]"),
+            (r#"[acme/ip:{"a":1}]"#, r#"[portcullis_kept/acme/ip:{"a":1}]"#),
+            ("[portcullis_kept_too]", "[portcullis_kept/portcullis_kept_too]"),
+            ("[expiration:2026-12-01T00:00:00Z]", "[portcullis_kept][expiration:2026-12-01T00:00:00Z]"),
+        ] {
+            let qualifier = format!("a:b#c@d:e{own}").parse::<Tuple>().unwrap().qualifier;
+            let kept = qualifier.clone().marked().marked();
+            assert_eq!((qualifier.is_kept(), kept.is_kept(), kept.to_string()), (false, true, marked.to_owned()));
+            assert_eq!(*kept.unmarked(), qualifier);
         }
     }
 

@@ -304,7 +304,7 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         Command::Backup(command) => return backup::run(global, command).await,
         Command::Node(command) => return node::run(output, &command).await.map(|()| ExitCode::SUCCESS),
         Command::Id(command) => return id::run(output, command).map(|()| ExitCode::SUCCESS),
-        Command::Validate { files, strictness } => return validate::run(output, &files, strictness, now()).await,
+        Command::Validate { files, strictness } => return validate::run(output, &files, strictness, now()),
         command => command,
     };
     let is_slow = matches!(&command, Command::Shard(command) if command.is_slow())

@@ -200,7 +200,9 @@ type CreateGrantResponse struct {
 	Position *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
 	// The estimated time for which checks will allow the grant, after the margins for clock error and expiry. Zero if they
 	// never will. Unset if the grant has no end.
-	UsableFor     *durationpb.Duration `protobuf:"bytes,3,opt,name=usable_for,json=usableFor,proto3" json:"usable_for,omitempty"`
+	UsableFor *durationpb.Duration `protobuf:"bytes,3,opt,name=usable_for,json=usableFor,proto3" json:"usable_for,omitempty"`
+	// Where the grant does not follow the schema, for a caller with `read`.
+	Warnings      []string `protobuf:"bytes,4,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -252,6 +254,13 @@ func (x *CreateGrantResponse) GetPosition() *Position {
 func (x *CreateGrantResponse) GetUsableFor() *durationpb.Duration {
 	if x != nil {
 		return x.UsableFor
+	}
+	return nil
+}
+
+func (x *CreateGrantResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -1400,12 +1409,13 @@ const file_portcullis_v1_grants_proto_rawDesc = "" +
 	"\asession\x18\n" +
 	" \x01(\tR\asession\x12\x12\n" +
 	"\x04tags\x18\v \x03(\tR\x04tagsB\a\n" +
-	"\x05until\"\xb0\x01\n" +
+	"\x05until\"\xcc\x01\n" +
 	"\x13CreateGrantResponse\x12*\n" +
 	"\x05grant\x18\x01 \x01(\v2\x14.portcullis.v1.GrantR\x05grant\x123\n" +
 	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\x128\n" +
 	"\n" +
-	"usable_for\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\tusableFor\"w\n" +
+	"usable_for\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\tusableFor\x12\x1a\n" +
+	"\bwarnings\x18\x04 \x03(\tR\bwarnings\"w\n" +
 	"\x0fGetGrantRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12<\n" +

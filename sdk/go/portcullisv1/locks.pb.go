@@ -152,7 +152,9 @@ type CreateLockResponse struct {
 	// The created lock.
 	Lock *Lock `protobuf:"bytes,1,opt,name=lock,proto3" json:"lock,omitempty"`
 	// The log position of the write.
-	Position      *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	Position *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	// Where the lock does not follow the schema, for a caller with `read`.
+	Warnings      []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -197,6 +199,13 @@ func (x *CreateLockResponse) GetLock() *Lock {
 func (x *CreateLockResponse) GetPosition() *Position {
 	if x != nil {
 		return x.Position
+	}
+	return nil
+}
+
+func (x *CreateLockResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -725,10 +734,11 @@ const file_portcullis_v1_locks_proto_rawDesc = "" +
 	"\x03end\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\x03end\x127\n" +
 	"\bduration\x18\x05 \x01(\v2\x19.google.protobuf.DurationH\x00R\bduration\x125\n" +
 	"\aoptions\x18\x06 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptionsB\a\n" +
-	"\x05until\"r\n" +
+	"\x05until\"\x8e\x01\n" +
 	"\x12CreateLockResponse\x12'\n" +
 	"\x04lock\x18\x01 \x01(\v2\x13.portcullis.v1.LockR\x04lock\x123\n" +
-	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"v\n" +
+	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\x12\x1a\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"v\n" +
 	"\x0eGetLockRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12<\n" +

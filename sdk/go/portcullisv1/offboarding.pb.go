@@ -40,6 +40,8 @@ const (
 	OffboardedKind_OFFBOARDED_KIND_API_KEY OffboardedKind = 5
 	// The subject's tokens and certificates issued until now, which are invalidated by a not-before time.
 	OffboardedKind_OFFBOARDED_KIND_TOKENS OffboardedKind = 6
+	// A relationship to the subject that carries a ban or a lock. It is kept and marked, and gives no access.
+	OffboardedKind_OFFBOARDED_KIND_KEPT OffboardedKind = 7
 )
 
 // Enum value maps for OffboardedKind.
@@ -52,6 +54,7 @@ var (
 		4: "OFFBOARDED_KIND_APPROVAL",
 		5: "OFFBOARDED_KIND_API_KEY",
 		6: "OFFBOARDED_KIND_TOKENS",
+		7: "OFFBOARDED_KIND_KEPT",
 	}
 	OffboardedKind_value = map[string]int32{
 		"OFFBOARDED_KIND_UNSPECIFIED":  0,
@@ -61,6 +64,7 @@ var (
 		"OFFBOARDED_KIND_APPROVAL":     4,
 		"OFFBOARDED_KIND_API_KEY":      5,
 		"OFFBOARDED_KIND_TOKENS":       6,
+		"OFFBOARDED_KIND_KEPT":         7,
 	}
 )
 
@@ -250,8 +254,8 @@ type OffboardSubjectRequest struct {
 	KeepCredentials bool `protobuf:"varint,4,opt,name=keep_credentials,json=keepCredentials,proto3" json:"keep_credentials,omitempty"`
 	// Write options. The idempotency key and the preconditions apply to the first commit, which deactivates the subject.
 	Options *WriteOptions `protobuf:"bytes,5,opt,name=options,proto3" json:"options,omitempty"`
-	// Whether to keep every link through which a ban or a later lock can reach others, such as
-	// `project:apollo#parent@org:acme`.
+	// While cluster version 13 is active, whether to keep the links through which a ban or a later lock can reach others.
+	// Later versions always keep them.
 	KeepLinks     bool `protobuf:"varint,6,opt,name=keep_links,json=keepLinks,proto3" json:"keep_links,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -965,7 +969,7 @@ const file_portcullis_v1_offboarding_proto_rawDesc = "" +
 	"\x19ListDeactivationsResponse\x12A\n" +
 	"\rdeactivations\x18\x01 \x03(\v2\x1b.portcullis.v1.DeactivationR\rdeactivations\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x123\n" +
-	"\bposition\x18\x03 \x01(\v2\x17.portcullis.v1.PositionR\bposition*\xe2\x01\n" +
+	"\bposition\x18\x03 \x01(\v2\x17.portcullis.v1.PositionR\bposition*\xfc\x01\n" +
 	"\x0eOffboardedKind\x12\x1f\n" +
 	"\x1bOFFBOARDED_KIND_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15OFFBOARDED_KIND_GRANT\x10\x01\x12 \n" +
@@ -973,7 +977,8 @@ const file_portcullis_v1_offboarding_proto_rawDesc = "" +
 	"\x17OFFBOARDED_KIND_REQUEST\x10\x03\x12\x1c\n" +
 	"\x18OFFBOARDED_KIND_APPROVAL\x10\x04\x12\x1b\n" +
 	"\x17OFFBOARDED_KIND_API_KEY\x10\x05\x12\x1a\n" +
-	"\x16OFFBOARDED_KIND_TOKENS\x10\x062\xa7\x04\n" +
+	"\x16OFFBOARDED_KIND_TOKENS\x10\x06\x12\x18\n" +
+	"\x14OFFBOARDED_KIND_KEPT\x10\a2\xa7\x04\n" +
 	"\vOffboarding\x12f\n" +
 	"\x0fOffboardSubject\x12%.portcullis.v1.OffboardSubjectRequest\x1a&.portcullis.v1.OffboardSubjectResponse\"\x04\xb8\xf0\"\x03\x12l\n" +
 	"\x11DeactivateSubject\x12'.portcullis.v1.DeactivateSubjectRequest\x1a(.portcullis.v1.DeactivateSubjectResponse\"\x04\xb8\xf0\"\x03\x12l\n" +

@@ -119,7 +119,9 @@ type CreateRoleResponse struct {
 	// The created role.
 	Role *Role `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`
 	// The log position of the write.
-	Position      *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	Position *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	// Where the role does not follow the schema, for a caller with `read`.
+	Warnings      []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -164,6 +166,13 @@ func (x *CreateRoleResponse) GetRole() *Role {
 func (x *CreateRoleResponse) GetPosition() *Position {
 	if x != nil {
 		return x.Position
+	}
+	return nil
+}
+
+func (x *CreateRoleResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -755,10 +764,11 @@ const file_portcullis_v1_roles_proto_rawDesc = "" +
 	"\vpermissions\x18\x03 \x03(\tR\vpermissions\x12\x1a\n" +
 	"\binherits\x18\x04 \x03(\tR\binherits\x125\n" +
 	"\aoptions\x18\x05 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\x12#\n" +
-	"\relevated_only\x18\x06 \x01(\bR\felevatedOnly\"r\n" +
+	"\relevated_only\x18\x06 \x01(\bR\felevatedOnly\"\x8e\x01\n" +
 	"\x12CreateRoleResponse\x12'\n" +
 	"\x04role\x18\x01 \x01(\v2\x13.portcullis.v1.RoleR\x04role\x123\n" +
-	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"v\n" +
+	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\x12\x1a\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"v\n" +
 	"\x0eGetRoleRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12<\n" +

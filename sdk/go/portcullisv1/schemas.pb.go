@@ -89,7 +89,9 @@ func (x *WriteSchemaRequest) GetOptions() *WriteOptions {
 type WriteSchemaResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The log position of the write. Its revision is the version of the schema.
-	Position      *Position `protobuf:"bytes,1,opt,name=position,proto3" json:"position,omitempty"`
+	Position *Position `protobuf:"bytes,1,opt,name=position,proto3" json:"position,omitempty"`
+	// Bans that have no effect, and roles, grants and locks that do not follow the schema, for a caller with `read`.
+	Warnings      []string `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -127,6 +129,13 @@ func (*WriteSchemaResponse) Descriptor() ([]byte, []int) {
 func (x *WriteSchemaResponse) GetPosition() *Position {
 	if x != nil {
 		return x.Position
+	}
+	return nil
+}
+
+func (x *WriteSchemaResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -318,7 +327,9 @@ func (x *ValidateSchemaRequest) GetItem() *CheckItem {
 type ValidateSchemaResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The result of the check, if one was given. It has no `evaluation`, and must not be used to allow access.
-	Explanation   *ExplainResponse `protobuf:"bytes,1,opt,name=explanation,proto3" json:"explanation,omitempty"`
+	Explanation *ExplainResponse `protobuf:"bytes,1,opt,name=explanation,proto3" json:"explanation,omitempty"`
+	// The warnings that the write would return, and what the next cluster version will change. Empty if a check was given.
+	Warnings      []string `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -360,6 +371,13 @@ func (x *ValidateSchemaResponse) GetExplanation() *ExplainResponse {
 	return nil
 }
 
+func (x *ValidateSchemaResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 var File_portcullis_v1_schemas_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_schemas_proto_rawDesc = "" +
@@ -368,9 +386,10 @@ const file_portcullis_v1_schemas_proto_rawDesc = "" +
 	"\x12WriteSchemaRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
 	"\x06schema\x18\x02 \x01(\tR\x06schema\x125\n" +
-	"\aoptions\x18\x03 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"J\n" +
+	"\aoptions\x18\x03 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"f\n" +
 	"\x13WriteSchemaResponse\x123\n" +
-	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"i\n" +
+	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition\x12\x1a\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"i\n" +
 	"\x11ReadSchemaRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12<\n" +
 	"\vconsistency\x18\x02 \x01(\v2\x1a.portcullis.v1.ConsistencyR\vconsistency\"{\n" +
@@ -381,9 +400,10 @@ const file_portcullis_v1_schemas_proto_rawDesc = "" +
 	"\x15ValidateSchemaRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
 	"\x06schema\x18\x02 \x01(\tR\x06schema\x12,\n" +
-	"\x04item\x18\x03 \x01(\v2\x18.portcullis.v1.CheckItemR\x04item\"Z\n" +
+	"\x04item\x18\x03 \x01(\v2\x18.portcullis.v1.CheckItemR\x04item\"v\n" +
 	"\x16ValidateSchemaResponse\x12@\n" +
-	"\vexplanation\x18\x01 \x01(\v2\x1e.portcullis.v1.ExplainResponseR\vexplanation2\xa3\x02\n" +
+	"\vexplanation\x18\x01 \x01(\v2\x1e.portcullis.v1.ExplainResponseR\vexplanation\x12\x1a\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings2\xa3\x02\n" +
 	"\aSchemas\x12Z\n" +
 	"\vWriteSchema\x12!.portcullis.v1.WriteSchemaRequest\x1a\".portcullis.v1.WriteSchemaResponse\"\x04\xb8\xf0\"\x03\x12W\n" +
 	"\n" +

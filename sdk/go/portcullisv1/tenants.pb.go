@@ -1409,7 +1409,7 @@ type ApplyConfigurationResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The position of the write.
 	Position *Position `protobuf:"bytes,1,opt,name=position,proto3" json:"position,omitempty"`
-	// Likely mistakes in the first 100 entitlements, for a caller with `read`.
+	// Likely mistakes in the schema, the roles and the first 100 entitlements, for a caller with `read`.
 	Warnings      []string `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -278,16 +278,6 @@ class Interference(Case):
     def command(self, *words):
         return attempt(PORTCULLIS, *words, env=os.environ | self.variables)
 
-    def test_a_reactivation_warns_if_groups_can_ban(self):
-        self.create_tenant()
-        direct = SCHEMA.replace("banned: user | group#member", "banned: user")
-        for schema, warns in [(direct, False), (SCHEMA, True), (direct.replace("- banned", "- team->member"), True)]:
-            self.write_schema(schema.replace("relation owner", "relation team: group\nrelation owner"))
-            for flags in [[], ["--all-tenants"]]:
-                self.cli("deactivation add user:returning")
-                result = self.command("deactivation", "remove", "user:returning", *flags)
-                self.assertEqual((result.returncode, "nor are their bans" in result.stderr), (0, warns), result)
-
     def test_the_recipes_for_a_reactivation_lift_no_ban(self):
         rows = [MEMBER, STAFF_BAN, "doc:plan#viewer@user:*"]
         self.begin(*rows)
@@ -297,7 +287,7 @@ class Interference(Case):
             if is_withheld:
                 self.apply(f"-{MEMBER}")
                 self.assertRegex(self.outcome(MEMBER), "^PC002")
-            blocks = (Path(__file__).parents[3] / "docs/govern/locks.md").read_text().split("```")
+            blocks = (Path(__file__).parents[3] / "docs/operate/sync.md").read_text().split("```")
             [recipe] = [block for block in blocks if "--id returning" in block]
             for line in recipe.splitlines()[1:]:
                 self.cli(line.split("  #")[0].removeprefix("portcullis "))

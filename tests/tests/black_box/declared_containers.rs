@@ -66,13 +66,10 @@ async fn no_side_effect_lifts_a_lock() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     furnish(&cluster).await?;
     run(&cluster, 1, "lock add org:acme --id unpaid --reason unpaid").await?.done();
-    let planned = run(&cluster, 1, "offboard org:acme --dry-run").await?;
-    assert!(planned.stderr.contains("`folder:f#org@org:acme` remain"), "{planned:?}");
-    let offboarded = run(&cluster, 1, "offboard org:acme --reason left").await?;
-    assert!(
-        offboarded.status == Some(0) && offboarded.stderr.contains("`folder:f#org@org:acme` remain"),
-        "{offboarded:?}"
-    );
+    for flag in ["--dry-run", "--reason left"] {
+        let listed = run(&cluster, 1, &format!("offboard org:acme -o csv {flag}")).await?;
+        assert!(listed.status == Some(0) && listed.stdout.contains("kept,folder:f#org@org:acme"), "{listed:?}");
+    }
     run(&cluster, 1, "relationship delete-object folder:f")
         .await?
         .assert_refused(&["`unpaid`", "doc:a#folder@folder:f"]);

@@ -61,26 +61,6 @@ async fn a_deleted_scim_group_gives_no_access_once_its_lock_ends() -> anyhow::Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_offboarding_warns_of_restricting_links_or_keeps_them() -> anyhow::Result<()> {
-    let office = Office::with_schema(SCHEMA).await?;
-    let ban = "folder:a#author@group:g";
-    office.must(&format!("relationship create {ban} folder:b#team@group:g folder:c#team@group:h")).await?;
-    office.must("relationship create group:g#member@user:eve folder:a#viewer@user:eve").await?;
-    assert!(!office.run("offboard group:h").await?.stderr.contains("--keep-links"));
-    let planned = office.run("offboard group:g --dry-run").await?.stderr;
-    assert!(planned.contains(ban) && planned.contains("--keep-links"), "{planned}");
-    for flag in ["--dry-run", ""] {
-        let listed = office.must(&format!("offboard group:g --keep-links -o csv {flag}")).await?;
-        assert_has(&listed, &format!("kept,{ban}"));
-        assert_has(&listed, "relationship,folder:b#team@group:g");
-    }
-    assert_eq!(office.allowed("eve", "view folder:a").await?, "");
-    assert_has(&office.run("offboard group:g").await?.stderr, "audit show");
-    assert_eq!(office.allowed("eve", "view folder:a").await?, "eve");
-    office.cluster.finish()
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_reconcile_at_its_quota_removes_a_leaver_but_no_mover() -> anyhow::Result<()> {
     let office = Office::with_schema(&SCHEMA.replace(" - author->member", "")).await?;
     let file = tempfile::NamedTempFile::new()?;

@@ -17,6 +17,7 @@ mod authzed_traces;
 mod authzen;
 mod backends;
 mod backups;
+mod bans;
 mod bootstrap;
 mod broker;
 mod caller_rules;

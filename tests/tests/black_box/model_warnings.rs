@@ -46,7 +46,7 @@ async fn commands_warn_of_a_gap_until_the_suggested_line_is_added() -> anyhow::R
         assert_eq!(folder.run(line).await?.status, Some(0), "{line}");
     }
     let grant = "does not give `doc#view`";
-    let lock = "does not cover `doc:plan`";
+    let lock = "inherited through `doc#folder`";
     let commands: [(&str, &[&str]); 9] = [
         ("grant user:ann reader folder:top", &[grant]),
         ("role edit reader --add-permission folder#view", &[grant]),
@@ -67,7 +67,7 @@ async fn commands_warn_of_a_gap_until_the_suggested_line_is_added() -> anyhow::R
     folder.run("schema write schema.zed").await?.done();
     for (command, _) in commands {
         let ran = folder.run(command).await?;
-        assert!(ran.status == Some(0) && !ran.stderr.contains("follow"), "{command}: {ran:?}");
+        assert!(ran.status == Some(0) && !ran.stderr.contains(LINE), "{command}: {ran:?}");
     }
     cluster.finish()
 }
@@ -90,17 +90,13 @@ async fn editing_a_base_role_warns_about_the_grants_of_its_heirs() -> anyhow::Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lock_is_silent_about_covered_objects_and_says_when_it_cannot_tell() -> anyhow::Result<()> {
+async fn a_lock_is_silent_if_nothing_inherits_from_its_target() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
-    let folder = set_up(&cluster.node(1).client_address, &SCHEMA.replace("parent: doc", "parent: folder")).await?;
-    folder.run("relationship create doc:plan#parent@folder:q3").await?.done();
-    for target in ["folder:q3", "folder:top", "folder:other", "user:ann"] {
-        folder.run(&format!("lock add {target} --reason test")).await?.done();
+    let folder = set_up(&cluster.node(1).client_address, SCHEMA).await?;
+    for target in ["doc:plan", "user:ann"] {
+        let ran = folder.run(&format!("lock add {target} --reason test")).await?;
+        assert!(ran.status == Some(0) && !ran.stderr.contains(LINE), "{ran:?}");
     }
-    let links: Vec<_> = (0..200).map(|n| format!("doc:{n}#parent@folder:q3 doc:{n}#folder@folder:q3")).collect();
-    folder.run(&format!("relationship create {}", links.join(" "))).await?.done();
-    let ran = folder.run("lock add folder:top --reason test").await?;
-    assert!(ran.stderr.contains("tell whether"), "{ran:?}");
     cluster.finish()
 }
 
@@ -109,14 +105,15 @@ async fn the_console_gives_the_same_warnings() -> anyhow::Result<()> {
     let dev = portcullis_tests::dev::Dev::start(&["--nodes", "1"]).await?;
     set_up(&dev.nodes[0].client, SCHEMA).await?;
     let browser = Browser::acting_as(&dev.nodes[0].http, "user:root").await?;
-    assert_shows(&browser.get("/ui/access/lock?target=folder:top").await?, &["doc:plan", LINE]);
-    assert_shows(&browser.submit("/ui/access/lock", &[("target", "folder:top")]).await?, &["doc:plan", LINE]);
+    assert_shows(&browser.get("/ui/access/lock?target=folder:top").await?, &["doc#folder", LINE]);
+    assert_shows(&browser.submit("/ui/access/lock", &[("target", "folder:top")]).await?, &["doc#folder", LINE]);
     let grant = [("subject", "user:ann"), ("role", "reader"), ("scope", "folder:q3")];
     assert_shows(&browser.submit("/ui/access/grant/new", &grant).await?, &[LINE]);
     let entitlement = [("id", "read"), ("who", "user:ann"), grant[1], grant[2]];
     assert_shows(&browser.submit("/ui/access/entitlement", &entitlement).await?, &[LINE]);
-    let ban = "granted - folder-&gt;banned";
-    assert_shows(&browser.submit("/ui/access/role", &[("id", "editor"), ("permissions", "doc#edit")]).await?, &[ban]);
-    assert_shows(&browser.post("/ui/schema", &[("schema", SCHEMA)]).await?, &["does not cover", "does not give", ban]);
+    assert_shows(
+        &browser.post("/ui/schema", &[("schema", SCHEMA)]).await?,
+        &["stops what is inherited", "does not give"],
+    );
     Ok(())
 }

@@ -162,7 +162,8 @@ fn every_metric_has_help_and_every_alarm_and_alert_a_runbook_entry() -> anyhow::
         let is_name = text.bytes().all(|byte| byte == b'_' || byte.is_ascii_lowercase());
         // The bare prefix begins the names of the broker's database roles, and the others belong to schemas and metadata.
         is_name
-            && !["portcullis_", "portcullis_parent", "portcullis_agent_user", "portcullis_only_if"].contains(text)
+            && !["portcullis_", "portcullis_parent", "portcullis_kept", "portcullis_agent_user", "portcullis_only_if"]
+                .contains(text)
             && (text.starts_with("portcullis_") || text.starts_with("process_"))
     };
     let described: BTreeSet<&str> = help.lines().filter_map(|line| line.split(' ').next()).collect();

@@ -51,7 +51,7 @@ async fn a_deactivation_beats_wildcards_on_every_node_and_in_history() -> anyhow
     let planned = client.offboard_subject(v1::OffboardSubjectRequest { dry_run: true, ..offboard("user:eve") }).await?;
     assert_allowed(&cluster, &views("eve", "b")).await;
     let ended = client.offboard_subject(offboard("user:eve")).await?;
-    assert_eq!((count(&ended, Kind::Relationship), &ended.items), (2, &planned.items));
+    assert_eq!((count(&ended, Kind::Relationship), count(&ended, Kind::Kept), &ended.items), (1, 1, &planned.items));
     assert_denied(&cluster, &views("eve", "a")).await;
     assert_allowed(&cluster, &views("bob", "a")).await;
     let repeated = client.offboard_subject(offboard("user:eve")).await?;
@@ -62,7 +62,10 @@ async fn a_deactivation_beats_wildcards_on_every_node_and_in_history() -> anyhow
     cluster.client(1).check(views("bob", "a")).await?;
     assert_denied(&cluster, &views("eve", "a")).await;
     cluster.client(1).reactivate_subject(reactivate("user:eve")).await?;
-    assert_allowed(&cluster, &views("eve", "a")).await;
+    cluster.client(1).write_relationships(touch(&["document:c#viewer@user:*"])).await?;
+    assert_allowed(&cluster, &views("eve", "c")).await;
+    // The offboarding has kept her ban.
+    assert_denied(&cluster, &views("eve", "a")).await;
     let at = |position: Option<v1::Position>, document| {
         let mode = Some(v1::consistency::Mode::AtExact(position.unwrap_or_default().token));
         v1::CheckRequest { consistency: Some(v1::Consistency { mode }), ..views("eve", document) }

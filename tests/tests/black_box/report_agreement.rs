@@ -55,13 +55,12 @@ async fn a_grant_is_suspended_only_if_locks_deny_all_of_its_access() -> anyhow::
          grant group:eng#member viewer folder:a --id eng
          grant user:ann viewer folder:f60 --id deep
          grant user:sam viewer folder:a --id sam
-         lock add folder:f00 --reason r
-         lock add group:eng --reason r",
+         lock add folder:f00 --reason r",
     )
     .await?;
     let before = format!("report standing --at {}", revision(&node).await?);
     node.by(&node.root, "check user:eve view folder:a").await?;
-    node.set_up("lock add group:eng#member --reason r\nlock add group:ops#member --reason r").await?;
+    node.set_up("lock add group:eng --reason r\nlock add group:ops#member --reason r").await?;
     assert_eq!(ends(&node, &before).await?, ["deep UNKNOWN", "eng ACTIVE", "sam ACTIVE"]);
     assert_eq!(ends(&node, "report standing").await?, ["deep UNKNOWN", "eng SUSPENDED", "sam UNKNOWN"]);
     node.cluster.finish()

@@ -20,18 +20,13 @@ async fn granted_applies_exclusions_to_grants() -> anyhow::Result<()> {
         run_in(&[("PORTCULLIS_ENDPOINT", &cluster.node(node).client_address)], args).await
     };
     run(1, &["schema", "write", &plain]).await?.done();
-    let create = ["role", "create", "reader", "--permission", "document#view"];
-    for args in [&create[..], &["schema", "write", &plain]] {
-        let ran = run(2, args).await?;
-        assert_eq!(ran.status, Some(0), "{ran:?}");
-        assert!(ran.stderr.contains("warning: role `reader`: a grant of `document#view` ignores"), "{ran:?}");
-    }
+    run(2, &["role", "create", "reader", "--permission", "document#view"]).await?.done();
     for user in ["user:ann", "user:bob"] {
         run(1, &["grant", user, "reader", "document:plan"]).await?.done();
     }
     run(1, &["relationship", "create", "document:plan#banned@user:bob"]).await?.done();
     let check = |user| ["check", user, "view", "document:plan"];
-    assert!(run(3, &check("user:bob")).await?.stdout.starts_with("ALLOW"));
+    assert!(run(3, &check("user:bob")).await?.stdout.starts_with("DENY"));
     run(2, &["schema", "write", &safe]).await?.done();
     for node in 1..=3 {
         assert!(run(node, &check("user:ann")).await?.stdout.starts_with("ALLOW"));

@@ -351,7 +351,6 @@ async fn viewers_return_without_a_ban_only_on_request() -> anyhow::Result<()> {
         ("bob", "relationship create doc:bob#banned@user:bob[expiration:2099-01-01T00:00:00Z]"),
         ("cy", "relationship delete doc:cy#banned@user:cy"),
         ("dee", "audit erase user:dee"),
-        ("eve", "offboard user:eve; deactivation remove user:eve"),
     ] {
         office.must(&format!("relationship create doc:{user}#viewer@user:* doc:{user}#banned@user:{user}")).await?;
         let undo = office.mistake(&format!("relationship delete-by doc:{user}")).await?;

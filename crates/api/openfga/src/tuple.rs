@@ -2,7 +2,7 @@
 
 use portcullis_machine::command::{allows_subject, check_tuple};
 use portcullis_model::{
-    CaveatUse, Context, Object, ObjectKey, Qualifier, RelationName, Relationship, Subject, Tuple, TypeName, Value,
+    CaveatUse, Context, KEPT, Object, ObjectKey, Qualifier, RelationName, Relationship, Subject, Tuple, TypeName, Value,
 };
 use portcullis_schema::Schema;
 use portcullis_wire::authzed;
@@ -106,11 +106,19 @@ pub fn allowed(model: &Schema, key: &v1::TupleKey) -> Result<Tuple, Error> {
 pub fn qualifier(key: &v1::TupleKey) -> Result<Qualifier, Error> {
     let Some(condition) = &key.condition else { return Ok(Qualifier::default()) };
     let unknown = || Code::Validation.error(format!("the condition `{}` is not in the model", condition.name));
-    let name = name::native(&condition.name).ok_or_else(unknown)?;
+    let name = respelled(&condition.name, name::escape).parse().map_err(|_| unknown())?;
     Ok(Qualifier {
         caveat: Some(CaveatUse { name, context: plain_context(condition.context.as_ref())? }),
         expires: None,
     })
+}
+
+/// Changes the spelling of a condition's name, but not that of the mark [`KEPT`] before it.
+fn respelled(name: &str, spell: fn(&str) -> std::borrow::Cow<'_, str>) -> String {
+    match name.split_once('/') {
+        Some((KEPT, own)) => format!("{KEPT}/{}", spell(own)),
+        _ => spell(name).into_owned(),
+    }
 }
 
 /// Parses the context of a request.
@@ -160,7 +168,7 @@ pub fn key(Tuple { relationship, qualifier }: &Tuple) -> v1::TupleKey {
         relation: name::unescape(relationship.relation.as_str()).into_owned(),
         object: object_text(&relationship.resource.object_type, &relationship.resource.key),
         condition: qualifier.caveat.as_ref().map(|caveat| v1::RelationshipCondition {
-            name: name::unescape(caveat.name.as_str()).into_owned(),
+            name: respelled(caveat.name.as_str(), name::unescape),
             context: Some(authzed::struct_of(&caveat.context)),
         }),
     }

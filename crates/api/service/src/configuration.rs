@@ -14,6 +14,7 @@ use portcullis_wire::{self as wire, FieldError, v1};
 
 use crate::auth::custom_roles::{RoleChange, WRITES_ROLES};
 use crate::call::{Call, position};
+use crate::warnings::Change;
 use crate::{Error, Request, Service, entitlements, error, routes};
 
 /// The most entitlements of one change that are examined for warnings.
@@ -62,6 +63,7 @@ impl Service {
                 warnings.extend(entitlements::examine(&call, &tenant, id, written.revision).await);
             }
         }
+        warnings.extend(call.warnings(&tenant, Change::Schema(None)).await);
         Ok(v1::ApplyConfigurationResponse { position: Some(position(&call.node, &written)), warnings })
     }
 }

@@ -14,6 +14,7 @@ use portcullis_node::{Right, Source};
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, CallContext, position};
+use crate::warnings::Change;
 use crate::{Error, Request, Service, paging, reason};
 
 impl Service {
@@ -165,6 +166,7 @@ async fn write(
             "the entitlement was written, but could not be examined for warnings: see `entitlement get`".to_owned(),
         );
     }
+    warnings.extend(call.warnings(tenant, Change::Grants(&[message.clone().into()])).await);
     let entitlement = sizes::fit(message, &mut warnings);
     Ok(Stored { entitlement, position, warnings })
 }

@@ -39,10 +39,16 @@ impl Service {
         request: Request<v1::ValidateSchemaRequest>,
     ) -> Result<v1::ValidateSchemaResponse, Error> {
         if request.message.item.is_some() {
-            return Ok(v1::ValidateSchemaResponse { explanation: Some(self.explain_draft(request).await?.response) });
+            let explanation = Some(self.explain_draft(request).await?.response);
+            return Ok(v1::ValidateSchemaResponse { explanation, warnings: Vec::new() });
         }
-        dry_run(&Call::new(self, request).await?).await?;
-        Ok(v1::ValidateSchemaResponse::default())
+        let call = Call::new(self, request).await?;
+        dry_run(&call).await?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let old = call.published_schema(&tenant);
+        let warnings = call.schema_warnings(&tenant, (old.as_ref(), &call.message.schema), true).await;
+        let unknown = || vec!["cannot compare the schema with the tenant: that needs the right `read`".to_owned()];
+        Ok(v1::ValidateSchemaResponse { explanation: None, warnings: warnings.unwrap_or_else(unknown) })
     }
 
     /// Explains a check on the current data as if the schema had been written, or fails as that write would. The result decides no

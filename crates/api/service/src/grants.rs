@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 use crate::auth::RequestedGrant;
 use crate::auth::required_permissions::RequiresPermissions;
 use crate::call::{Call, CallContext, Premise, position};
+use crate::warnings;
 use crate::{Error, Request, Service, credentials, error, paging, reason, size};
 use delegation::About;
 pub(crate) use derived::Derived;
@@ -47,7 +48,13 @@ impl Service {
         let usable_for = call.node.usable_ms(&grant, None).map(wire::wire_duration);
         let derived = Derived::of_write(&call.node, &tenant, &grant, call.deadline).await;
         let grant = derived.add_to(&grant, v1::Grant { session, tags, ..wire::wire_grant(&grant) });
-        Ok(v1::CreateGrantResponse { grant: Some(readable(&call, &tenant, grant).await), position, usable_for })
+        let warnings = call.warnings(&tenant, warnings::Change::Grants(&[grant.clone().into()])).await;
+        Ok(v1::CreateGrantResponse {
+            grant: Some(readable(&call, &tenant, grant).await),
+            position,
+            usable_for,
+            warnings,
+        })
     }
 
     pub async fn get_grant(&self, request: Request<v1::GetGrantRequest>) -> Result<v1::GetGrantResponse, Error> {

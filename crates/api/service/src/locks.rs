@@ -8,6 +8,7 @@ use portcullis_wire::{self as wire, FieldError, v1};
 
 use crate::call::{Call, position};
 use crate::scim::restrictions;
+use crate::warnings::Change;
 use crate::{Error, Request, Service, paging, reason};
 
 impl Service {
@@ -25,7 +26,8 @@ impl Service {
         }
         let written = written?;
         let position = Some(position(&self.node, &written));
-        Ok(v1::CreateLockResponse { lock: Some(wire::wire_lock(&written.outcome)), position })
+        let warnings = call.warnings(&tenant, Change::Lock(&message.target)).await;
+        Ok(v1::CreateLockResponse { lock: Some(wire::wire_lock(&written.outcome)), position, warnings })
     }
 
     pub async fn get_lock(&self, request: Request<v1::GetLockRequest>) -> Result<v1::GetLockResponse, Error> {

@@ -258,11 +258,14 @@ impl PlannedWrite {
 impl Report {
     fn add(&mut self, step: &PlannedWrite, outcome: Outcome) {
         let tenant = &step.tenant;
-        if let Outcome::Offboarded(ended) = outcome {
+        if let Some(ended) = outcome.offboarded() {
             self.list(tenant, Kind::Request, &ended.requests);
             self.list(tenant, Kind::Approval, &ended.approvals);
             self.list(tenant, Kind::Grant, &ended.grants);
             self.list(tenant, Kind::Relationship, &ended.relationships);
+            if let Outcome::OffboardedKeeping { kept, .. } = &outcome {
+                self.list(tenant, Kind::Kept, kept);
+            }
             self.response.deactivation.get_or_insert_with(|| wire::wire_deactivation(&ended.deactivation));
             self.response.more = ended.more;
         } else if let Outcome::Grants(ids) = outcome {

@@ -12,6 +12,7 @@ use portcullis_wire::{self as wire, FieldError, v1};
 
 use crate::auth::custom_roles::RoleChange;
 use crate::call::{Call, CallContext, position};
+use crate::warnings::Change;
 use crate::{Error, Request, Service, paging, reason};
 
 impl Service {
@@ -28,10 +29,11 @@ impl Service {
         } else {
             CreateRole { id, permissions, inherits }.proposal()
         };
-        let written = call.write(tenant, call.message.options.as_ref(), command).await?;
+        let written = call.write(tenant.clone(), call.message.options.as_ref(), command).await?;
         let position = Some(position(&self.node, &written));
         let (role, _) = role(&written.outcome);
-        Ok(v1::CreateRoleResponse { role: Some(role), position })
+        let warnings = call.warnings(&tenant, Change::Role(&role)).await;
+        Ok(v1::CreateRoleResponse { role: Some(role), position, warnings })
     }
 
     pub async fn get_role(&self, request: Request<v1::GetRoleRequest>) -> Result<v1::GetRoleResponse, Error> {
@@ -76,7 +78,7 @@ impl Service {
         let position = Some(position(&self.node, &written));
         let (role, dormant_grants) = role(&written.outcome);
         let may_read = call.may_read(&tenant).await;
-        let mut warnings = Vec::new();
+        let mut warnings = call.warnings(&tenant, Change::Role(&role)).await;
         if replaces && may_read {
             // The write has committed, so it must not be reported as failed.
             let unread = |_| Some("the role was updated, but its previous version could not be read".to_owned());

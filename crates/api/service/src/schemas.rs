@@ -17,8 +17,13 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let command = WriteSchema { text: call.message.schema.clone() };
-        let written = call.write(tenant, call.message.options.as_ref(), command).await?;
-        Ok(v1::WriteSchemaResponse { position: Some(position(&self.node, &written)) })
+        let old = call.published_schema(&tenant);
+        let written = call.write(tenant.clone(), call.message.options.as_ref(), command).await?;
+        let warnings = call.schema_warnings(&tenant, (old.as_ref(), &call.message.schema), false).await;
+        Ok(v1::WriteSchemaResponse {
+            position: Some(position(&self.node, &written)),
+            warnings: warnings.unwrap_or_default(),
+        })
     }
 
     pub async fn read_schema(&self, request: Request<v1::ReadSchemaRequest>) -> Result<v1::ReadSchemaResponse, Error> {

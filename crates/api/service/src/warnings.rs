@@ -1,14 +1,12 @@
-//! Warnings about bans, roles, grants and locks that do not follow a tenant's schema, for the CLI and the console.
-//!
-//! They are computed from ordinary reads, so they work with nodes of any release, and show a caller nothing that it cannot read.
+//! Warnings about bans, roles, grants and locks that do not follow a tenant's schema.
 
-mod lock;
+mod stored;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use portcullis_model::{LockTarget, Object, PermissionPattern, Subject, TypeName};
+use portcullis_model::{LockTarget, Object, Permission, PermissionPattern, Subject, TypeName};
 use portcullis_schema::{Hierarchy, Link, Schema};
 use portcullis_wire::v1;
 
@@ -22,16 +20,14 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// How the warning about a failed read begins.
 pub const SEARCH_FAILED: &str = "cannot tell whether grants and locks follow the schema";
 
+/// How the warnings about the raise to [`portcullis_machine::since::BANS_AND_LOCKS`] begin.
+const UPGRADE: &str = "from cluster version 14";
+
 /// The result of a read, or why it failed.
 pub type Read<'a, T> = BoxFuture<'a, Result<T, String>>;
 
-/// The relationships of one tenant.
-pub trait Relationships: Sync {
-    fn relationships(&self, request: v1::ReadRelationshipsRequest) -> Read<'_, v1::ReadRelationshipsResponse>;
-}
-
-/// The other data of one tenant. Requests leave the tenant's name to the implementation.
-pub trait Tenant: Relationships {
+/// The data of one tenant. Requests leave the tenant's name to the implementation.
+pub trait Tenant: Sync {
     /// A missing role gives an empty response, because an entitlement outlives its role.
     fn role(&self, request: v1::GetRoleRequest) -> Read<'_, v1::GetRoleResponse>;
     fn roles(&self, request: v1::ListRolesRequest) -> Read<'_, v1::ListRolesResponse>;
@@ -88,6 +84,8 @@ pub struct Warnings<'a> {
     /// By their remedies, for the same reason.
     of_scopes: BTreeMap<String, String>,
     others: Vec<String>,
+    /// What the rules of the next cluster version will change, if that is asked for.
+    of_upgrade: Option<BTreeSet<String>>,
 }
 
 impl<'a> Warnings<'a> {
@@ -103,6 +101,7 @@ impl<'a> Warnings<'a> {
             of_names: BTreeMap::new(),
             of_scopes: BTreeMap::new(),
             others: Vec::new(),
+            of_upgrade: None,
         }
     }
 
@@ -153,6 +152,17 @@ impl<'a> Warnings<'a> {
                 self.of_roles.extend(texts.map(|text| format!("role `{}`: {text}", role.id)));
             }
         }
+        if let Some(changes) = &mut self.of_upgrade {
+            for pattern in patterns(&role) {
+                let is_listed = |one: &&Permission| match &pattern {
+                    PermissionPattern::One(listed) => listed == *one,
+                    PermissionPattern::All(object_type) => *object_type == one.object_type,
+                };
+                let banning = self.schema.banning_holders().iter().filter(is_listed);
+                changes
+                    .extend(banning.map(|one| format!("{UPGRADE}, the bans of `{one}` apply to the holders of roles")));
+            }
+        }
         self.roles.insert(role.id.clone(), role);
     }
 
@@ -180,13 +190,28 @@ impl<'a> Warnings<'a> {
         }
     }
 
-    /// Searches for an object that inherits from a lock's target, and that the lock does not cover.
-    pub async fn add_lock(&mut self, stored: &dyn Relationships, target: &LockTarget) -> Result<(), String> {
+    /// Examines a lock's target.
+    pub fn add_lock(&mut self, target: &LockTarget) {
         self.add_name("a lock", &target.to_string());
-        if self.hierarchy.links().iter().any(|link| link.is_gap) {
-            self.others.extend(lock::warning(self.schema, &self.hierarchy, stored, target).await?);
+        let Subject::Object(target) = target.as_subject() else { return };
+        if let Some(changes) = &mut self.of_upgrade
+            && self.schema.definition(&target.object_type).is_some_and(|it| it.members().next().is_some())
+        {
+            changes.insert(format!("{UPGRADE}, no access flows through the locked `{target}`"));
         }
-        Ok(())
+        let below = self.hierarchy.below(&target.object_type);
+        let is_next = |link: &&Link<'_>| link.is_gap && below.get(link.container).is_some_and(Vec::is_empty);
+        // Where a type already nests in itself, another such link may well lead down, as `child` does.
+        let nests = |of: &TypeName| self.hierarchy.links_to(of).iter().any(|link| !link.is_gap && link.child == of);
+        let may_lead_down = |link: &Link<'_>| link.child == link.container && nests(link.child);
+        if let Some(gap) = self.hierarchy.links().iter().filter(is_next).find(|link| !may_lead_down(link)) {
+            self.others.push(format!(
+                "the lock on `{target}` stops what is inherited through `{}#{}`, but not a `{0}`'s own relationships and grants: {}",
+                gap.child,
+                gap.relation,
+                remedy(self.schema, &self.hierarchy, &[*gap])
+            ));
+        }
     }
 
     pub fn finish(self) -> Vec<String> {
@@ -196,7 +221,7 @@ impl<'a> Warnings<'a> {
             list.truncate(WARNINGS_MAX);
             list.push("further warnings of this kind are left out".to_owned());
         }
-        lists.concat()
+        lists.into_iter().flatten().chain(self.of_upgrade.into_iter().flatten()).collect()
     }
 
     async fn read(&mut self, tenant: &dyn Tenant, change: Change<'_>) -> Result<(), String> {
@@ -214,6 +239,9 @@ impl<'a> Warnings<'a> {
                     self.add_role(role);
                 }
                 for entitlement in tenant.entitlements(v1::ListEntitlementsRequest::default()).await?.entitlements {
+                    for name in entitlement.who.iter().chain([&entitlement.scope]) {
+                        self.add_name(&format!("entitlement `{}`", entitlement.id), name);
+                    }
                     self.read_grant(tenant, &entitlement.into()).await?;
                 }
                 self.read_locks_and_grants(tenant).await?;
@@ -223,7 +251,7 @@ impl<'a> Warnings<'a> {
                     self.read_grant(tenant, granted).await?;
                 }
             }
-            Change::Lock(target) => self.add_lock(tenant, &parse(target)?).await?,
+            Change::Lock(target) => self.add_lock(&parse(target)?),
             Change::Configuration => self.read_locks_and_grants(tenant).await?,
         }
         Ok(())
@@ -275,9 +303,7 @@ impl<'a> Warnings<'a> {
     /// A tenant may have very many locks and grants, of which a page is a sample.
     async fn read_locks_and_grants(&mut self, tenant: &dyn Tenant) -> Result<(), String> {
         for lock in tenant.locks(v1::ListLocksRequest::default()).await?.locks {
-            if self.others.len() <= WARNINGS_MAX {
-                self.add_lock(tenant, &parse(&lock.target)?).await?;
-            }
+            self.add_lock(&parse(&lock.target)?);
         }
         for grant in tenant.grants(v1::ListGrantsRequest { active_only: true, ..Default::default() }).await?.grants {
             self.read_grant(tenant, &grant.into()).await?;
@@ -379,7 +405,6 @@ mod tests {
         warnings.add_role(v1::Role { id: "reader".into(), permissions: vec!["doc#view".into()], ..Default::default() });
         warnings.add_grant("reader", &"org:acme".parse().unwrap());
         let found = warnings.finish();
-        assert!(found[0].contains("`but not`") && !found[0].contains("use grants"), "{found:?}");
-        assert!(found[1].contains("`define portcullis_parent: my-org`"), "{found:?}");
+        assert!(found.len() == 1 && found[0].contains("`define portcullis_parent: my-org`"), "{found:?}");
     }
 }

@@ -261,6 +261,11 @@ fn change(
         Item::Deactivation(subject, None) => Change::LockDeleted(wire::deactivation_lock_id(subject)),
         Item::Risk(_, Some(risk)) => Change::RiskScore(wire::wire_risk(risk)),
         Item::Risk(subject, None) => Change::RiskScoreDeleted(subject.to_string()),
-        Item::ElevatedOnly | Item::Alert(_) | Item::Import(_) | Item::TenantDeleted | Item::Moved => return Ok(None),
+        Item::ElevatedOnly
+        | Item::Contract(_)
+        | Item::Alert(_)
+        | Item::Import(_)
+        | Item::TenantDeleted
+        | Item::Moved => return Ok(None),
     }))
 }

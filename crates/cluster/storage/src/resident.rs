@@ -29,6 +29,7 @@ use std::sync::Arc;
 use foldhash::fast::FixedState;
 use imbl::shared_ptr::DefaultSharedPtr;
 use portcullis_machine::shard::moves::{Arrival, Transit};
+use portcullis_machine::since;
 use portcullis_model::{
     Grant, GrantConstraints, GrantId, Lock, LockId, Object, Quotas, Relationship, Revision, Role, RoleId, Tenant,
     TenantId, Timestamp, Tuple, Webhook, WebhookId,
@@ -79,6 +80,8 @@ pub struct Resident {
     arrivals: Map<TenantId, Arrival>,
     withheld: Map<TenantId, ()>,
     recoveries: Arc<portcullis_machine::shard::recovery::Recoveries>,
+    /// Whether checks follow the rules from before [`since::BANS_AND_LOCKS`]. Each tenant's index has a copy.
+    has_old_rules: bool,
 }
 
 impl Resident {
@@ -157,16 +160,31 @@ impl Resident {
     pub(crate) fn adopt(&mut self, tenant: &TenantId, mut loaded: Self) {
         let Some(loaded) = loaded.tenants.remove(tenant).filter(|_| self.is_spilled(tenant)) else { return };
         self.change(tenant, |index| {
-            let usage = index.usage;
+            let (usage, has_old_rules) = (index.usage, index.has_old_rules);
             *index = Arc::unwrap_or_clone(loaded);
-            index.usage = usage;
+            (index.usage, index.has_old_rules) = (usage, has_old_rules);
         });
         self.spilled -= 1;
     }
 
     /// Adds an empty tenant. An existing tenant keeps its contents, as it keeps its rows.
     pub fn put_tenant(&mut self, tenant: &TenantId) {
-        self.tenants.entry(tenant.clone()).or_default();
+        let has_old_rules = self.has_old_rules;
+        self.tenants.entry(tenant.clone()).or_insert_with(|| {
+            let mut index = TenantIndex::default();
+            index.has_old_rules = has_old_rules;
+            Arc::new(index)
+        });
+    }
+
+    /// Makes every tenant's checks follow the rules of a cluster version.
+    pub(crate) fn put_version(&mut self, version: u32) {
+        let has_old_rules = version < since::BANS_AND_LOCKS;
+        if std::mem::replace(&mut self.has_old_rules, has_old_rules) != has_old_rules {
+            for (_, index) in self.tenants.iter_mut() {
+                Arc::make_mut(index).has_old_rules = has_old_rules;
+            }
+        }
     }
 
     /// Adds an empty tenant, and records its creation.

@@ -65,6 +65,11 @@ impl<'a> Conditions<'a> {
         Self { subject, eval_context, known: Vec::new(), failures: BTreeMap::new(), ends: false, is_unscored: false }
     }
 
+    /// Returns the same inputs with an empty cache, for a view with other caveats.
+    pub(crate) fn for_other_view(&self) -> Self {
+        Self { is_unscored: self.is_unscored, ..Self::new(self.subject, self.eval_context) }
+    }
+
     /// Returns the request context for a caveat, or `None` if a pending write may change it.
     pub(crate) fn given<S: Snapshot>(&self, snapshot: &S, caveat: &Caveat) -> Option<Cow<'a, Context>> {
         let given = self.eval_context.context.map_or_else(|| Cow::Owned(Context::default()), Cow::Borrowed);
@@ -89,7 +94,13 @@ impl<'a> Conditions<'a> {
         before(end, self.eval_context.clock)
     }
 
-    /// Returns whether a relationship holds.
+    /// Like [`Conditions::evaluate`], for a relationship that is to give access.
+    #[inline]
+    pub(crate) fn giving<S: Snapshot>(&mut self, snapshot: &S, edge: &Edge) -> Value {
+        if is_kept(snapshot, edge) { Value::NO } else { self.evaluate(snapshot, edge) }
+    }
+
+    /// Returns whether a relationship holds, even if it only carries bans and locks.
     #[inline]
     pub(crate) fn evaluate<S: Snapshot>(&mut self, snapshot: &S, edge: &Edge) -> Value {
         match edge.qualifier {
@@ -116,7 +127,7 @@ impl<'a> Conditions<'a> {
         if let Some((_, validity)) = self.known.iter().find(|(known, _)| *known == key) {
             return validity.clone();
         }
-        let qualifier = snapshot.qualifier(key);
+        let qualifier = snapshot.qualifier(key).unmarked();
         let caveat = match &qualifier.caveat {
             None => Value::YES,
             Some(caveat) => self.caveat(snapshot, &caveat.name, &caveat.context),
@@ -160,6 +171,12 @@ impl<'a> Conditions<'a> {
     pub(crate) fn failure(&self, value: &Value) -> Option<Error> {
         value.unknowns().find_map(|unknown| self.failures.get(unknown)).cloned()
     }
+}
+
+/// Returns whether an offboarding kept a relationship, so that it gives no access.
+#[inline]
+pub(crate) fn is_kept<S: Snapshot>(snapshot: &S, edge: &Edge) -> bool {
+    edge.qualifier.is_some_and(|key| snapshot.qualifier(key).is_kept())
 }
 
 fn failure_of(error: &Error) -> String {

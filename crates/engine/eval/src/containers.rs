@@ -39,6 +39,13 @@ pub(crate) fn parents_of<S: Snapshot>(snapshot: &S, object: NodeKey) -> impl Ite
     })
 }
 
+/// Returns whether the objects in a userset contain its own object.
+#[inline]
+pub(crate) fn is_container<S: Snapshot>(snapshot: &S, userset: NodeKey) -> bool {
+    userset.relation == RelationKey::PARENT
+        || declared(snapshot, userset.object, |containers| &containers.above).contains(&userset.relation)
+}
+
 /// Returns the objects that an object directly contains.
 pub(crate) fn children_of<S: Snapshot>(snapshot: &S, object: NodeKey) -> impl Iterator<Item = Edge> {
     // The same name may be a container in one type and not in another.

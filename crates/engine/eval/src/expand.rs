@@ -10,6 +10,7 @@ use portcullis_model::{Object, PermissionName};
 use portcullis_schema::Mode;
 
 use crate::budget::{Budget, Error, Meter};
+use crate::conditions::is_kept;
 use crate::granted::grants_above;
 use crate::joined::require_listed_by_role;
 use crate::key::RelationKey;
@@ -57,7 +58,8 @@ pub fn expand<S: Snapshot>(
         require_listed_by_role(snapshot, &resource.object_type, permission)?;
         return Ok(None);
     };
-    let mut expansion = Expansion { snapshot, program, meter: Meter::new(budget), path: Vec::new(), nodes: 0 };
+    let mut expansion =
+        Expansion { snapshot, program, meter: Meter::new(budget), path: Vec::new(), nodes: 0, gives: true };
     let object = (snapshot.object(resource).unwrap_or(UNKNOWN), Arc::from(resource.to_string()));
     expansion.item(&object, item).map(Some)
 }
@@ -69,6 +71,8 @@ struct Expansion<'a, 'b, S> {
     /// The stack of items being expanded, outermost first.
     path: Vec<(ObjectKey, ItemKey)>,
     nodes: u64,
+    /// Whether the current node gives access, so that it leaves out what an offboarding kept.
+    gives: bool,
 }
 
 type Named = (ObjectKey, Arc<str>);
@@ -119,7 +123,11 @@ impl<S: Snapshot> Expansion<'_, '_, S> {
             Expr::Intersection(operands) => Parts::Intersection(self.all(object, relation, operands)?),
             Expr::Exclusion(operands) => {
                 let [base, taken] = &**operands;
-                Parts::Exclusion(Box::new([self.expr(object, relation, base)?, self.expr(object, relation, taken)?]))
+                let base = self.expr(object, relation, base)?;
+                self.gives = !self.gives;
+                let taken = self.expr(object, relation, taken)?;
+                self.gives = !self.gives;
+                Parts::Exclusion(Box::new([base, taken]))
             }
         };
         Ok(Expanded { object: Arc::clone(&object.1), relation: Arc::clone(relation), parts })
@@ -149,6 +157,9 @@ impl<S: Snapshot> Expansion<'_, '_, S> {
         let mut objects: Vec<Named> = Vec::new();
         for edge in self.snapshot.subjects_of(node).filter(|edge| edge.certainty.lower) {
             self.meter.visit()?;
+            if *mode == Mode::Any && self.gives && is_kept(self.snapshot, &edge) {
+                continue;
+            }
             let name = self.snapshot.name(NodeKey::object(edge.node.object));
             objects.push((edge.node.object, name));
         }
@@ -180,7 +191,7 @@ impl<S: Snapshot> Expansion<'_, '_, S> {
         let mut subjects = Vec::new();
         for edge in self.snapshot.subjects_of(node).filter(|edge| edge.certainty.lower) {
             self.meter.visit()?;
-            subjects.push(self.snapshot.name(edge.node));
+            subjects.extend((!(self.gives && is_kept(self.snapshot, &edge))).then(|| self.snapshot.name(edge.node)));
         }
         subjects.sort();
         Ok(subjects)

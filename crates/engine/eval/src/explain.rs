@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::iter;
+use std::sync::Arc;
 
 use portcullis_model::{Permission, Subject};
 
@@ -14,6 +15,7 @@ use crate::check::Query;
 use crate::conditions::{EvaluationContext, before};
 use crate::joined::Evaluator;
 use crate::key::RelationKey;
+use crate::members::Passage;
 use crate::order::Order;
 use crate::outcome::Outcome;
 use crate::path::{Path, allow_steps, describe, membership_steps, path_over};
@@ -101,12 +103,23 @@ fn explain_every_path<'a, S: Snapshot>(
                 joined,
                 in_role: snapshot.holds(row.role, &query.resource.object_type, query.permission),
                 now: before(row.end, eval_context.clock),
+                bans: BTreeSet::new(),
             };
-            value = std::mem::take(&mut value).or(evaluated.value());
             rows.push(evaluated);
             false
         })?;
     }
+    for evaluated in rows.iter_mut().filter(|evaluated| !evaluated.value().is_no()) {
+        let Passage { value: is_past, bans } = joined.passage(joined.item(query.permission), evaluated.row.scope)?;
+        if is_past.is_no() {
+            evaluated.bans = bans.into_iter().map(|ban| snapshot.name(ban)).collect();
+        }
+        evaluated.joined = std::mem::take(&mut evaluated.joined).and(is_past);
+        value = value.or(evaluated.value());
+    }
+    // Explaining the branches may come upon further locks, on which the decision does not depend.
+    let mut stopping = if value.is_yes() { Vec::new() } else { joined.stopping_locks()? };
+    stopping.sort_by_cached_key(|(row, _)| snapshot.lock(row.handle).map(|lock| lock.id.clone()));
     rows.sort_by_cached_key(|evaluated| snapshot.grant_id(evaluated.row.handle));
     let (locked, lock_reasons) = locks(&mut joined, snapshot)?;
     let winner = if locked.is_no() { rows.iter().find(|evaluated| evaluated.value().is_yes()) } else { None };
@@ -138,6 +151,9 @@ fn explain_every_path<'a, S: Snapshot>(
             (None, reasons.into_iter().flatten().chain(flat(steps)).collect(), truncated)
         }
     };
+    if locked.is_no() {
+        steps.extend(flat(stopping.iter().map(|(row, covers)| describe_lock(snapshot, row, covers))));
+    }
     steps.splice(0..0, flat(lock_reasons));
     steps.splice(0..0, flat(describe_deactivation(query.subject, &joined.deactivated())));
     let value = joined.apply_locks(value, locked).without_cycles();
@@ -263,6 +279,8 @@ struct EvaluatedGrant {
     joined: Value,
     in_role: Bounds,
     now: Bounds,
+    /// The bans that override it.
+    bans: BTreeSet<Arc<str>>,
 }
 
 impl EvaluatedGrant {
@@ -303,6 +321,7 @@ fn deny_steps<S: Snapshot>(
                 object_type: query.resource.object_type.clone(),
                 name: query.permission.clone(),
             }),
+            EvaluatedGrant { bans, .. } if !bans.is_empty() => Flaw::Banned(bans.iter().cloned().collect()),
             EvaluatedGrant { now: Bounds::MAYBE, .. } => Flaw::MayHaveEnded,
             EvaluatedGrant { joined, .. } if joined.is_conditional() => Flaw::Uncertain(Truth::of(joined)),
             EvaluatedGrant { .. } => Flaw::Uncertain(Truth::Pending),

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use portcullis_model::Permission;
 
 use crate::budget::{Error, Meter};
+use crate::conditions::is_kept;
 use crate::containers::parents_of;
 use crate::members::Members;
 use crate::order::Order;
@@ -61,7 +62,7 @@ impl<S: Snapshot> Members<'_, '_, S> {
         let start = Some(NodeKey::object(object));
         let targets = Targets::GrantsOf(self.checked);
         scopes.ancestors(snapshot, Order::AsStored, start, targets, &mut self.meter, |edge| {
-            conditions.evaluate(snapshot, edge)
+            conditions.giving(snapshot, edge)
         })?;
         self.grants_on(&scopes, |members, row, on_scope| {
             let in_role = snapshot.holds(row.role, &permission.object_type, &permission.name);
@@ -147,7 +148,7 @@ pub(crate) fn grants_above<S: Snapshot>(
         }
         for edge in parents_of(snapshot, NodeKey::object(scope)) {
             meter.visit()?;
-            if scopes.insert(edge.node.object) {
+            if !is_kept(snapshot, &edge) && scopes.insert(edge.node.object) {
                 waiting.push(edge.node.object);
             }
         }

@@ -3,6 +3,7 @@
 //! A grant connects the two if its subject is or contains the subject, and its scope is the resource or one of its
 //! ancestors. A lock on either overrides all access.
 
+mod grants;
 mod locked;
 mod membership;
 
@@ -11,8 +12,7 @@ use std::sync::Arc;
 use portcullis_model::{Object, PermissionName, Subject, TypeName};
 
 use crate::budget::{Budget, Error, Meter};
-use crate::conditions::{Conditions, EvaluationContext, before};
-use crate::granted::each_grant_on;
+use crate::conditions::{Conditions, EvaluationContext};
 use crate::key::RelationKey;
 use crate::lookup::Hint;
 use crate::members::{Members, Memory};
@@ -21,12 +21,12 @@ use crate::outcome::Outcome;
 use crate::path::names;
 use crate::program::ItemKey;
 use crate::scratch::Scratch;
-use crate::snapshot::{GrantHandle, GrantRow, NodeKey, ObjectKey, Snapshot, UNKNOWN};
+use crate::snapshot::{GrantHandle, NodeKey, ObjectKey, Snapshot, UNKNOWN};
 use crate::subject::CheckedSubject;
 use crate::value::Value;
-use crate::walk::{Reached, Targets};
+use crate::walk::Targets;
 
-pub use locked::{grant_locked, locked, subject_locked};
+pub use locked::{deactivated, grant_locked, locked, subject_locked};
 pub use membership::{groups_in_use, is_member};
 
 /// The evaluator for one subject and one resource in one snapshot.
@@ -50,6 +50,8 @@ pub(crate) struct Evaluator<'a, 'b, S> {
     locked_subject: Option<Value>,
     /// Whether a lock reduced the last result.
     is_lessened: bool,
+    /// The locked groups that stopped a grant, in a tenant without a schema.
+    locked_groups: Vec<ObjectKey>,
 }
 
 /// Whether the scratch of `by_grants` holds all of the subject's groups, in a tenant without a schema.
@@ -153,6 +155,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
             grant: None,
             locked_subject: None,
             is_lessened: false,
+            locked_groups: Vec::new(),
         }
     }
 
@@ -199,19 +202,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         if !value.is_yes()
             && (self.snapshot.program().is_none() || (self.snapshot.has_grants() && !self.has_term(item)))
         {
-            let snapshot = self.snapshot;
-            let resource = self.resource;
-            let clock = self.eval_context.clock;
-            let mut grant = None;
-            self.by_grants(scratch, Order::AsStored, |row, joined| {
-                let in_role = snapshot.holds(row.role, &resource.object_type, permission);
-                let by_grant = joined.and(in_role.into()).and(before(row.end, clock).into());
-                // An allow always comes from a single certain grant, regardless of the grants visited before it.
-                grant = by_grant.is_yes().then_some(row.handle);
-                value = std::mem::take(&mut value).or(by_grant);
-                value.is_yes()
-            })?;
-            self.grant = grant;
+            value = self.or_by_grants(scratch, item, permission, value)?;
         }
         // Locks cannot change a deny.
         if !value.is_no() && self.snapshot.has_locks() {
@@ -290,52 +281,6 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         Some((members, self.object.unwrap_or(UNKNOWN), item))
     }
 
-    /// Calls `visit` with each grant that connects the subject to the resource, and the certainty of the connection,
-    /// until `visit` returns true. Every call must get the same scratch.
-    pub(crate) fn by_grants(
-        &mut self,
-        scratch: &mut Scratch,
-        order: Order,
-        mut visit: impl FnMut(GrantRow, Value) -> bool,
-    ) -> Result<(), Error> {
-        let snapshot = self.snapshot;
-        let Scratch { subjects, scopes, .. } = scratch;
-        let checked = self.checked;
-        let start = self.object.map(NodeKey::object);
-        let targets = Targets::GrantsOf(checked);
-        let mut visit = |row: GrantRow, joined: Value| {
-            self.ends |= row.end.is_some();
-            visit(row, joined)
-        };
-        match &mut self.side {
-            Side::Plain(meter) => {
-                if self.groups == Groups::Unknown || order == Order::ByName {
-                    self.groups = if subjects.groups(snapshot, order, checked, meter)? {
-                        Groups::Walked
-                    } else {
-                        Groups::TooMany
-                    };
-                }
-                scopes.ancestors(snapshot, order, start, targets, meter, |edge| edge.certainty.into())?;
-                if self.groups == Groups::TooMany {
-                    subjects.finish_groups(snapshot, order, checked, Targets::GrantsOn(&scopes.nodes), meter)?;
-                    if !subjects.is_partial {
-                        self.groups = Groups::Walked;
-                    }
-                }
-                meet(snapshot, subjects, scopes, meter, visit)
-            }
-            Side::BySchema(members) => {
-                let Members { conditions, meter, .. } = &mut *members;
-                scopes.ancestors(snapshot, order, start, targets, meter, |edge| conditions.evaluate(snapshot, edge))?;
-                members.grants_on(scopes, |members, row, on_scope| {
-                    let joined = on_scope.and(row.certainty.into()).and(members.decide_is_in(row.subject)?);
-                    Ok(!joined.is_no() && visit(row, joined))
-                })
-            }
-        }
-    }
-
     /// Returns whether the resource is `scope` or one of its descendants, as it must be for a grant on `scope` to apply.
     pub(crate) fn is_within(
         &mut self,
@@ -365,7 +310,10 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
     /// grant.
     pub(crate) fn path_to(&self, scratch: &Scratch, node: NodeKey) -> Vec<Arc<str>> {
         let chain = match &self.side {
-            Side::Plain(..) => scratch.subjects.path_to(node),
+            Side::Plain(..) => {
+                let unlocked = scratch.unlocked.as_ref().filter(|unlocked| !unlocked.value(node).is_no());
+                unlocked.unwrap_or(&scratch.subjects).path_to(node)
+            }
             Side::BySchema(members) => members.path_to(node),
         };
         if !chain.is_empty() {
@@ -406,12 +354,10 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         })
     }
 
-    /// Returns whether a relationship or grant with an expiry was examined.
+    /// Returns whether a relationship, a grant or a contract with an expiry was examined.
     fn ends(&self) -> bool {
-        match &self.side {
-            Side::BySchema(members) => self.ends || members.conditions.ends,
-            Side::Plain(..) => self.ends,
-        }
+        let has_contract = || matches!(self.subject, Subject::Object(who) if self.snapshot.contract_end(who).is_some());
+        self.ends || matches!(&self.side, Side::BySchema(members) if members.conditions.ends) || has_contract()
     }
 
     /// Returns the number of tuples visited.
@@ -433,52 +379,4 @@ pub(crate) fn require_listed_by_role<S: Snapshot>(
         return Ok(());
     }
     Err(Error::PermissionUnknown { object_type: object_type.clone(), permission: permission.clone() })
-}
-
-/// Calls `visit` with each grant for which both the subject and the scope were reached, and the certainty of the
-/// connection, until `visit` returns true.
-///
-/// It scans the grants of the subjects or the grants on the scopes, whichever are fewer. A scope with more grants than
-/// there are subjects is searched for each subject instead.
-fn meet<S: Snapshot>(
-    snapshot: &S,
-    subjects: &Reached,
-    scopes: &Reached,
-    meter: &mut Meter<'_>,
-    mut visit: impl FnMut(GrantRow, Value) -> bool,
-) -> Result<(), Error> {
-    let wide = meter.wide();
-    let searches = subjects.nodes.len();
-    let is_searched = |count: usize| count > wide.max(searches);
-    let counts = scopes.nodes.iter().map(|scope| snapshot.grants_on_count(scope.object));
-    let on_scopes: usize = counts.map(|count| if is_searched(count) { searches } else { count }).sum();
-    let of_subjects = || subjects.nodes.iter().map(|subject| snapshot.grants_of_count(*subject)).sum::<usize>();
-    let mut visit_grant = |row: Option<GrantRow>| -> Result<bool, Error> {
-        meter.visit()?;
-        let Some(row) = row else { return Ok(false) };
-        let ends = subjects.value(row.subject).and(scopes.value(NodeKey::object(row.scope)));
-        let joined = ends.and(row.certainty.into());
-        Ok(!joined.is_no() && visit(row, joined))
-    };
-    if on_scopes == 0 {
-        return Ok(());
-    }
-    // With many subjects, counting their grants costs more than a scan of the scopes.
-    if searches <= wide.max(on_scopes) && of_subjects() <= on_scopes {
-        for subject in &subjects.nodes {
-            for row in snapshot.grants_of(*subject) {
-                if visit_grant(Some(row))? {
-                    return Ok(());
-                }
-            }
-        }
-        return Ok(());
-    }
-    for scope in &scopes.nodes {
-        let grantees = is_searched(snapshot.grants_on_count(scope.object)).then_some(subjects.nodes.as_slice());
-        if each_grant_on(snapshot, scope.object, grantees, &mut visit_grant)? {
-            break;
-        }
-    }
-    Ok(())
 }

@@ -17,6 +17,8 @@ impl RelationKey {
     pub const PARENT: Self = Self(1);
     /// `member`, the group membership relation in a tenant without a schema.
     pub const MEMBER: Self = Self(2);
+    /// The name of an expression that has none. No relationship has it.
+    pub(crate) const UNNAMED: Self = Self(u32::MAX);
     /// The names of the relations with fixed keys, except `NONE`, which has no name.
     pub const FIXED: [&str; 2] = [PARENT, "member"];
 }

@@ -8,6 +8,7 @@ use portcullis_model::{Clock, Object, Permission, Timestamp};
 
 use crate::bounds::Bounds;
 use crate::conditions::before;
+use crate::joined::deactivated;
 use crate::snapshot::{NodeKey, Snapshot};
 
 /// The binding of an API key to its owner.
@@ -25,7 +26,7 @@ pub struct KeyBinding {
 
 /// Returns the owner of `key` and whether the key may be used for `purpose`, or `None` if the key has no grant.
 pub fn key_binding<S: Snapshot>(snapshot: &S, key: &Object, purpose: &Permission, clock: Clock) -> Option<KeyBinding> {
-    let deactivated = snapshot.deactivated(key);
+    let deactivated = deactivated(snapshot, key, Some(clock));
     let key = NodeKey::object(snapshot.object(key)?);
     // Each key has one grant. If there were more, the first by scope name would apply.
     let row = snapshot.grants_of(key).min_by_key(|row| snapshot.name(NodeKey::object(row.scope)))?;

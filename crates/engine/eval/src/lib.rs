@@ -8,9 +8,11 @@
 //! documents. Where that does not hold, as for an object with a million children or a subject in a million groups, the
 //! join starts from the other side.
 //!
-//! A permission that has the term `granted` is evaluated through the schema alone, and grants count where the term is.
+//! A permission that has the term `granted` is evaluated through the schema alone, and grants count where the term is. For any
+//! other, the holder of a grant meets the bans on the way from its scope to the permission.
 //!
-//! In both cases, access is denied if a lock covers the subject or the resource.
+//! In both cases, access is denied if a lock covers the subject or the resource. No access flows through a locked object, or through
+//! a relationship that an offboarding kept.
 //!
 //! A result is no, conditional or yes, and has a lower and an upper bound. Certain data contributes to both bounds.
 //! Uncertain data contributes only to the upper bound: a row that a log entry not yet visible may add or remove, and
@@ -34,6 +36,7 @@ mod granted;
 mod joined;
 mod key;
 mod key_binding;
+mod locked_objects;
 mod locked_usersets;
 mod lookup;
 mod members;
@@ -55,6 +58,7 @@ mod subject;
 mod trace;
 mod value;
 mod walk;
+mod way;
 
 pub use bounds::Bounds;
 pub use budget::{Budget, Error};
@@ -63,7 +67,7 @@ pub use conditions::EvaluationContext;
 pub use covers::{covers, covers_by};
 pub use expand::{Expanded, Parts, expand};
 pub use explain::{Explanation, explain, explain_all};
-pub use joined::{grant_locked, groups_in_use, is_member, locked, subject_locked};
+pub use joined::{deactivated, grant_locked, groups_in_use, is_member, locked, subject_locked};
 pub use key::{RelationKey, TypeKey};
 pub use key_binding::{KeyBinding, key_binding};
 pub use locked_usersets::LockedUsersets;

@@ -26,6 +26,7 @@ use crate::budget::{Budget, Error, Meter};
 use crate::climb::{Choices, Climb, Goal};
 use crate::conditions::EvaluationContext;
 use crate::joined::{Evaluator, require_listed_by_role};
+use crate::locked_objects::stops_access;
 use crate::program::Program;
 use crate::scratch::Scratch;
 use crate::snapshot::{ObjectKey, PREFETCH, Snapshot, UNKNOWN};
@@ -130,7 +131,7 @@ pub fn resource_candidates<S: Snapshot>(
         Some(Some(scope)) => (scope::candidates(snapshot, scope, &|meter| Ok(reach(meter)?.0), budget)?, false),
         Some(None) => (Vec::new(), false),
     };
-    let is_proven = is_exact && snapshot.program().is_some_and(Program::is_model);
+    let is_proven = is_exact && snapshot.program().is_some_and(Program::is_model) && !stops_access(snapshot);
     let mut ids = IdList::default();
     let mut hints = Vec::with_capacity(nodes.len() + 1);
     for node in nodes {

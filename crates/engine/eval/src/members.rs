@@ -14,6 +14,8 @@
 //!
 //! If this evaluation goes too deep, [`Members::decide`] repeats it as a breadth-first [`search`].
 
+mod flow;
+mod holders;
 mod locks;
 mod search;
 mod wide;
@@ -22,8 +24,9 @@ use portcullis_schema::Mode;
 
 use crate::bounds::Bounds;
 use crate::budget::{Error, Meter};
-use crate::conditions::{Conditions, EdgeValidity};
+use crate::conditions::{Conditions, EdgeValidity, is_kept};
 use crate::key::RelationKey;
+use crate::locked_objects::LockedObjects;
 use crate::memo::{Extent, Memo};
 use crate::program::{Arrow, Expr, ItemKey, Kind, Leads, Program};
 use crate::snapshot::{Edge, GrantHandle, NodeKey, ObjectKey, Snapshot};
@@ -33,6 +36,8 @@ use crate::walk::Reached;
 use search::Search;
 use wide::Climbs;
 
+pub(crate) use flow::Purpose;
+pub(crate) use holders::Passage;
 pub(crate) use wide::List;
 
 const UNCACHED_GROUPS_MAX: usize = 32;
@@ -46,7 +51,10 @@ pub(crate) struct Members<'a, 'b, S> {
     pub(crate) meter: Meter<'b>,
     /// The last grant that made the term `granted` hold.
     pub(crate) grant: Option<GrantHandle>,
+    pub(crate) purpose: Purpose,
     groups: Groups,
+    /// Whether an offboarding kept one of the memberships through which the groups were collected.
+    has_kept_group: bool,
     pub(crate) memory: Box<Memory>,
     /// The lowest index in the path that the current result depends on.
     depends_on: usize,
@@ -77,6 +85,7 @@ pub(crate) struct Memory {
     /// The stack of subproblems being evaluated, outermost first.
     path: Vec<(ObjectKey, ItemKey)>,
     climbs: Climbs,
+    pub(crate) locked: LockedObjects,
     /// Idle buffers for the ancestors of the term `granted`, which may be nested.
     pub(crate) scopes: Vec<Reached>,
     /// Each grant that made the term `granted` hold. That of a failed branch stays, because a cached result would not add it again.
@@ -98,6 +107,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         memory.path.clear();
         memory.grants.clear();
         memory.climbs.clear();
+        memory.locked.clear();
         Self {
             snapshot,
             program,
@@ -105,7 +115,9 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
             conditions,
             meter,
             grant: None,
+            purpose: Purpose::Access,
             groups: Groups::NotCollected,
+            has_kept_group: false,
             memory,
             depends_on: usize::MAX,
             excluded_at: 0,
@@ -144,10 +156,11 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         if node.relation == RelationKey::NONE {
             return Ok(Value::NO);
         }
-        match self.program.item_of(self.snapshot.type_of(node.object), node.relation) {
-            Some(item) => self.deeper(|members| members.item(node.object, item)),
-            None => Ok(Value::NO),
-        }
+        let Some(item) = self.program.item_of(self.snapshot.type_of(node.object), node.relation) else {
+            return Ok(Value::NO);
+        };
+        let value = self.deeper(|members| members.item(node.object, item))?;
+        self.flowing(node.object, value)
     }
 
     /// Returns whether the subject is a member of a relation or permission of an object.
@@ -161,7 +174,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
             return Ok(Value::YES);
         }
         match item.kind {
-            Kind::Group if self.collected()? => return Ok(self.memory.reached.value(node)),
+            Kind::Group if let Some(value) = self.by_groups(node)? => return Ok(value),
             // These relations are as cheap to look up again as to cache, and cannot lead back here.
             Kind::Relation(Leads::Nowhere) => return self.relation(node, Leads::Nowhere),
             Kind::Relation(Leads::ToGroups) if !self.has_many_groups() => return self.relation(node, Leads::ToGroups),
@@ -169,7 +182,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         }
         let question = (object, key);
         let start = Extent { hops: self.depth, frames: self.meter.frames };
-        if let Some((value, height)) = self.memory.known.get(question) {
+        if let Some((value, height)) = self.memory.known.get(self.purpose.key(question)) {
             self.extent = self.extent.max(start.plus(*height));
             return Ok(value.clone());
         }
@@ -186,7 +199,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         self.memory.path.pop();
         if self.depends_on >= index {
             if !item.wavers {
-                self.memory.known.add(question, value.clone(), self.extent.minus(start));
+                self.memory.known.add(self.purpose.key(question), value.clone(), self.extent.minus(start));
             }
             self.depends_on = others;
         } else {
@@ -242,10 +255,12 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
     }
 
     /// Returns the membership chain from the subject, or the wildcard of its type, to a group. Empty if groups were not
-    /// collected.
+    /// collected, or if access may stop on that chain.
     pub(crate) fn path_to(&self, node: NodeKey) -> Vec<NodeKey> {
         let reached = &self.memory.reached;
-        if self.groups == Groups::Collected && !reached.value(node).is_no() {
+        let may_stop =
+            || self.has_kept_group || reached.between(node).any(|group| self.memory.locked.met.contains(&group.object));
+        if self.groups == Groups::Collected && !reached.value(node).is_no() && !(self.purpose.gives() && may_stop()) {
             reached.path_to(node)
         } else {
             Vec::new()
@@ -258,7 +273,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         for subject in self.checked.nodes() {
             self.meter.visit()?;
             for edge in self.snapshot.direct(node, subject) {
-                value = value.or(self.conditions.evaluate(self.snapshot, &edge));
+                value = value.or(self.holds(&edge));
             }
         }
         if leads == Leads::Nowhere || value.is_yes() {
@@ -276,7 +291,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
                 return self.join(List::Usersets(node), index, value);
             }
             self.meter.visit()?;
-            let validity = self.conditions.evaluate(self.snapshot, &edge);
+            let validity = self.holds(&edge);
             if !validity.is_no() {
                 value = value.or(validity.and(self.is_in(edge.node)?));
             }
@@ -293,8 +308,8 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
             let group = self.memory.reached.nodes[position];
             self.meter.visit()?;
             for edge in self.snapshot.between(node, group) {
-                let validity = self.conditions.evaluate(self.snapshot, &edge);
-                value = value.or(validity.and(self.memory.reached.value(group)));
+                let validity = self.holds(&edge);
+                value = value.or(validity.and(self.in_collected(group)?));
             }
             if value.is_yes() {
                 break;
@@ -345,7 +360,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
                     return Ok(value);
                 }
                 let outer = std::mem::replace(&mut self.excluded_at, self.memory.path.len());
-                let excluded = self.expr(object, taken);
+                let excluded = self.for_purpose(self.purpose.subtracted(), |members| members.expr(object, taken));
                 self.excluded_at = outer;
                 Ok(value.without(excluded?))
             }
@@ -369,9 +384,9 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
                         return self.join(List::Arrow(node, arrow, index), done, value);
                     }
                     self.meter.visit()?;
-                    let validity = self.conditions.evaluate(snapshot, &edge);
+                    let validity = self.holds(&edge);
                     if !validity.is_no() {
-                        value = value.or(validity.and(self.beyond(&edge, arrow, index)?));
+                        value = value.or(validity.and(self.beyond(node, &edge, arrow, index)?));
                     }
                     if value.is_yes() {
                         break;
@@ -390,10 +405,10 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
                     if all.is_no() && self.meter.is_wide(done) {
                         break;
                     }
-                    let (EdgeValidity { is_there, caveat }, rest) = self.follow(&edge, arrow, index)?;
+                    let (EdgeValidity { is_there, caveat }, rest) = self.follow(node, &edge, arrow, index)?;
                     let holds = caveat.and(rest);
                     all = all.and(holds.clone().or(Value::YES.without(is_there.into())));
-                    some = some.or(holds.and(is_there.into()));
+                    some = some.or(holds.and(is_there.and(self.counts(&edge)).into()));
                 }
                 Ok(all.and(some))
             }
@@ -401,19 +416,26 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
     }
 
     /// Evaluates a relationship and, unless it fails, the rest of the arrow on its subject.
-    fn follow(&mut self, edge: &Edge, arrow: &Arrow, index: usize) -> Result<(EdgeValidity, Value), Error> {
+    fn follow(
+        &mut self,
+        from: NodeKey,
+        edge: &Edge,
+        arrow: &Arrow,
+        index: usize,
+    ) -> Result<(EdgeValidity, Value), Error> {
         self.meter.visit()?;
         let validity = self.conditions.validity(self.snapshot, edge);
         if validity.clone().value().is_no() {
             return Ok((validity, Value::NO));
         }
-        Ok((validity, self.beyond(edge, arrow, index)?))
+        Ok((validity, self.beyond(from, edge, arrow, index)?))
     }
 
     /// Evaluates the rest of an arrow on the subject of a relationship. For a userset, the arrow continues from its
     /// object.
-    fn beyond(&mut self, edge: &Edge, arrow: &Arrow, index: usize) -> Result<Value, Error> {
-        self.deeper(|members| members.arrow(edge.node.object, arrow, index + 1))
+    fn beyond(&mut self, from: NodeKey, edge: &Edge, arrow: &Arrow, index: usize) -> Result<Value, Error> {
+        let value = self.deeper(|members| members.arrow(edge.node.object, arrow, index + 1))?;
+        self.flowing_by_arrow(from, edge, value)
     }
 
     fn deeper(&mut self, ask: impl FnOnce(&mut Self) -> Result<Value, Error>) -> Result<Value, Error> {
@@ -433,7 +455,11 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         if self.groups == Groups::NotCollected {
             let snapshot = self.snapshot;
             let conditions = &mut self.conditions;
-            let evaluate = |edge: &Edge| conditions.evaluate(snapshot, edge);
+            let has_kept = &mut self.has_kept_group;
+            let evaluate = |edge: &Edge| {
+                *has_kept |= is_kept(snapshot, edge);
+                conditions.evaluate(snapshot, edge)
+            };
             let starts = self.checked.nodes();
             let reached = &mut self.memory.reached;
             let meter = &mut self.meter;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use portcullis_model::{
     Grant, GrantId, GrantState, Lock, Object, PermissionName, PermissionPattern, Qualifier, Relationship, Risk, Role,
-    RoleId, Subject, Tuple, TypeName,
+    RoleId, Subject, Timestamp, Tuple, TypeName,
 };
 use portcullis_schema::Schema;
 
@@ -30,6 +30,8 @@ pub enum Fact {
     Schema(Schema),
     Lock(Box<Lock>),
     Deactivation(Object),
+    /// An external subject, and the end of its contract.
+    Contract(Object, Timestamp),
     /// The risk score of a subject.
     Risk(Risk),
 }
@@ -37,6 +39,8 @@ pub enum Fact {
 /// One tenant, in memory.
 #[derive(Clone, Debug)]
 pub struct Memory {
+    /// See [`Snapshot::has_old_rules`].
+    pub has_old_rules: bool,
     objects: Names,
     types_of: Vec<TypeKey>,
     names: SchemaNames,
@@ -49,6 +53,7 @@ pub struct Memory {
     locks: Vec<(LockRow, Arc<Lock>)>,
     locked_usersets: LockedUsersets,
     deactivations: BTreeMap<Object, Bounds>,
+    contracts: BTreeMap<Object, Timestamp>,
     risks: BTreeMap<Object, Scored>,
     role_ids: Vec<RoleId>,
     roles: BTreeMap<RoleId, (Arc<Role>, Bounds)>,
@@ -105,6 +110,7 @@ impl Default for Memory {
             relations.intern(name);
         }
         Self {
+            has_old_rules: false,
             objects: Names::default(),
             types_of: Vec::new(),
             names: SchemaNames { types: Names::default(), relations },
@@ -117,6 +123,7 @@ impl Default for Memory {
             locks: Vec::new(),
             locked_usersets: LockedUsersets::default(),
             deactivations: BTreeMap::new(),
+            contracts: BTreeMap::new(),
             risks: BTreeMap::new(),
             role_ids: Vec::new(),
             roles: BTreeMap::new(),
@@ -146,6 +153,9 @@ impl Memory {
             Fact::Schema(schema) => self.program = Some(Program::new(schema, &mut self.names)),
             Fact::Deactivation(subject) => {
                 self.deactivations.insert(subject.clone(), certainty);
+            }
+            Fact::Contract(subject, end) => {
+                self.contracts.insert(subject.clone(), *end);
             }
             Fact::Lock(lock) => {
                 let target = self.node(lock.target.as_subject());
@@ -324,8 +334,16 @@ impl Snapshot for Memory {
         self.risks.keys()
     }
 
+    fn has_old_rules(&self) -> bool {
+        self.has_old_rules
+    }
+
     fn has_locks(&self) -> bool {
-        !self.locks.is_empty() || !self.deactivations.is_empty()
+        !self.locks.is_empty() || !self.deactivations.is_empty() || !self.contracts.is_empty()
+    }
+
+    fn contract_end(&self, subject: &Object) -> Option<Timestamp> {
+        self.contracts.get(subject).copied().filter(|_| !self.has_old_rules)
     }
 
     fn deactivated(&self, subject: &Object) -> Bounds {
@@ -333,7 +351,7 @@ impl Snapshot for Memory {
     }
 
     fn deactivations(&self) -> impl Iterator<Item = &Object> {
-        self.deactivations.keys()
+        self.deactivations.keys().chain(self.contracts.keys())
     }
 
     fn locks(&self, [first, last]: [NodeKey; 2]) -> impl Iterator<Item = LockRow> {

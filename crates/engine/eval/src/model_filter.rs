@@ -81,6 +81,8 @@ impl ModelFilter {
 impl Allowed {
     /// Returns whether a relationship may have this caveat, stored context and expiration.
     pub fn accepts(&self, qualifier: Option<&Qualifier>) -> bool {
+        let unmarked = qualifier.map(Qualifier::unmarked);
+        let qualifier = unmarked.as_deref();
         let has_caveat = match (&self.caveat, qualifier.and_then(|qualifier| qualifier.caveat.as_ref())) {
             (None, None) => true,
             (Some((name, program)), Some(used)) => *name == used.name && program.check_context(&used.context).is_ok(),

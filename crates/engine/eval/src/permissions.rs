@@ -7,12 +7,10 @@ use portcullis_model::{Object, PermissionName, Subject};
 
 use crate::bounds::Bounds;
 use crate::budget::{Budget, Error};
-use crate::conditions::{EvaluationContext, before};
+use crate::conditions::EvaluationContext;
 use crate::joined::Evaluator;
-use crate::order::Order;
 use crate::scratch::Scratch;
-use crate::snapshot::{RoleKey, Snapshot};
-use crate::value::Value;
+use crate::snapshot::Snapshot;
 
 /// The permissions that a subject has on a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,21 +38,9 @@ pub fn permissions<'a, S: Snapshot>(
     let mut joined = Evaluator::new(snapshot, subject, resource, eval_context, budget);
     let mut scratch = Scratch::default();
     let locked = joined.locked(&mut scratch)?;
-    // There are many grants but few roles, so the grants are merged by role first.
-    let mut roles: Vec<(RoleKey, Value)> = Vec::new();
-    joined.by_grants(&mut scratch, Order::AsStored, |row, joined| {
-        let has = joined.and(before(row.end, eval_context.clock).into());
-        match roles.iter_mut().find(|(role, _)| *role == row.role) {
-            Some((_, known)) => *known = std::mem::take(known).or(has),
-            None => roles.push((row.role, has)),
-        }
-        false
-    })?;
-    let any = |holds: &dyn Fn(RoleKey) -> Bounds| {
-        roles.iter().fold(Value::NO, |known, (role, has)| known.or(has.clone().and(holds(*role).into())))
-    };
+    let held = joined.held(&mut scratch, |_| true)?;
     let object_type = &resource.object_type;
-    let mut all = any(&|role| snapshot.holds_all(role, object_type)).without(locked.clone());
+    let mut all = joined.by_held(&held, None, |role| snapshot.holds_all(role, object_type))?.without(locked.clone());
     let mut effective =
         EffectivePermissions { permissions: Vec::new(), conditional: Vec::new(), all: Bounds::NO, visited: 0 };
     let mut names: BTreeSet<PermissionName> = snapshot.named_permissions(object_type).into_iter().collect();
@@ -64,12 +50,12 @@ pub fn permissions<'a, S: Snapshot>(
         if joined.has_passed_limits() {
             value = Evaluator::new(snapshot, subject, resource, eval_context, budget).by_schema(&name)?;
         }
-        if joined.names_granted(&name) {
-            // Even a role with every permission of the type gives this one only on the terms of the schema.
-            all = all.and(value.clone());
-        } else {
-            value = any(&|role| snapshot.holds(role, object_type, &name)).or(value);
+        if !joined.names_granted(&name) {
+            let item = joined.item(&name);
+            value = joined.by_held(&held, item, |role| snapshot.holds(role, object_type, &name))?.or(value);
         }
+        // Even a role with every permission of the type gives this one only on the terms of the schema.
+        all = all.and(value.clone());
         let value = value.without(locked.clone()).without_cycles();
         if let Some(failure) = joined.failure(&value) {
             return Err(failure);

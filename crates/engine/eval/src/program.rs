@@ -9,6 +9,7 @@ use portcullis_schema::{Expression, Member, Mode, Schema, SubjectKind};
 use crate::containers::Containers;
 use crate::key::{RelationKey, TypeKey};
 use crate::model_filter::ModelFilter;
+use crate::way::Ways;
 
 /// Interns names as numeric keys. A name keeps its key as long as any snapshot refers to it.
 pub trait Keys {
@@ -35,6 +36,8 @@ pub struct Program {
     caveats: HashMap<CaveatName, portcullis_caveat::Program, FixedState>,
     model_filter: Option<Box<ModelFilter>>,
     containers: Containers,
+    /// The types of people, sorted.
+    people: Vec<TypeKey>,
 }
 
 /// The index of a relation or permission in the program.
@@ -51,6 +54,8 @@ pub(crate) struct Item {
     pub(crate) wavers: bool,
     /// Whether its expression has the term `granted`, so that grants count only there.
     pub(crate) names_granted: bool,
+    /// The ways to a permission, if the schema bans the holders of any grant.
+    pub(crate) ways: Option<Box<Ways>>,
 }
 
 /// The kinds of userset that a relation allows as subjects.
@@ -123,10 +128,12 @@ impl Program {
             caveats: HashMap::default(),
             model_filter: schema.is_model().then(|| Box::new(ModelFilter::new(schema, keys))),
             containers: Containers::new(schema, keys),
+            people: Vec::new(),
         };
         for definition in schema.definitions() {
             let object_type = keys.type_key(definition.name());
             program.types.insert(definition.name().clone(), object_type);
+            program.people.extend(definition.is_person().then_some(object_type));
             let mut of_type = Vec::new();
             for member in definition.members() {
                 let item = ItemKey(u32::try_from(program.items.len()).expect("INVARIANT: a schema has a limit"));
@@ -139,6 +146,7 @@ impl Program {
                     kind: Kind::Relation(Leads::Nowhere),
                     wavers,
                     names_granted,
+                    ways: None,
                 });
                 of_type.push((name, item));
             }
@@ -158,6 +166,10 @@ impl Program {
         }
         for caveat in schema.caveats() {
             program.caveats.insert(caveat.name.clone(), caveat.program().clone());
+        }
+        program.people.sort_unstable();
+        if !schema.banning_holders().is_empty() {
+            program.add_ways();
         }
         program.find_groups();
         program
@@ -215,6 +227,11 @@ impl Program {
     /// Returns whether a relation allows objects of a type, or their wildcard.
     pub(crate) fn allows_objects(&self, relation: ItemKey, object_type: &TypeName) -> bool {
         self.types.get(object_type).is_some_and(|key| self.subjects(relation).contains(&(*key, RelationKey::NONE)))
+    }
+
+    /// Returns whether the objects of a type are people, whose lock does not stop an arrow such as `owner->manager`.
+    pub(crate) fn is_person(&self, object_type: TypeKey) -> bool {
+        self.people.binary_search(&object_type).is_ok()
     }
 
     /// Returns whether any permission has an exclusion.
@@ -292,6 +309,26 @@ impl Program {
                 self.has_exclusions = true;
                 let base = self.expr(owner, base, keys);
                 Expr::Exclusion(Box::new([base, self.expr(owner, taken, keys)]))
+            }
+        }
+    }
+
+    fn add_ways(&mut self) {
+        let schema = self.schema.clone();
+        for definition in schema.definitions() {
+            for permission in definition.permissions() {
+                let key = self.index(self.types[definition.name()], permission.name.as_str());
+                let owner = self.item(key).clone();
+                let Kind::Permission(expr) = &owner.kind else { continue };
+                // No name leads to such an item, and as an item it is cached and searched like any other.
+                let mut as_item = |ban: &Expr| {
+                    let kind = Kind::Permission(ban.clone());
+                    let (name, names_granted) = (RelationKey::UNNAMED, false);
+                    self.items.push(Item { name, kind, names_granted, ways: None, ..owner });
+                    ItemKey(u32::try_from(self.items.len() - 1).expect("INVARIANT: a schema has a limit"))
+                };
+                let ways = Ways::new(&schema, (definition.name(), permission), (key, expr), &mut as_item);
+                self.items[key.0 as usize].ways = Some(Box::new(ways));
             }
         }
     }

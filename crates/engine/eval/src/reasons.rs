@@ -107,7 +107,10 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
                 self.expr(object, name, base, depth)?;
                 if !self.members.expr_value(object, base)?.is_no() {
                     self.say(depth, Statement::Excluding);
+                    let outer = self.members.purpose;
+                    self.members.purpose = outer.subtracted();
                     self.expr(object, name, taken, depth + 1)?;
+                    self.members.purpose = outer;
                 }
             }
         }
@@ -129,7 +132,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
         let Members { conditions, meter, checked, .. } = &mut *self.members;
         let start = Some(NodeKey::object(object));
         let targets = Targets::GrantsOf(*checked);
-        scopes.ancestors(snapshot, Order::ByName, start, targets, meter, |edge| conditions.evaluate(snapshot, edge))?;
+        scopes.ancestors(snapshot, Order::ByName, start, targets, meter, |edge| conditions.giving(snapshot, edge))?;
         for (row, by_grant) in rows {
             if self.is_full() {
                 break;
@@ -178,9 +181,12 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
                 break;
             }
             let to = snapshot.name(NodeKey::object(edge.node.object));
-            let step = Statement::Arrow { from: snapshot.name(from), to, qualifier: self.qualified(&edge) };
-            self.say(depth, step);
-            self.arrow(edge.node.object, arrow, index + 1, depth + 1)?;
+            let is_locked = self.members.flowing_by_arrow(from, &edge, Value::YES)?.is_no();
+            let qualifier = self.qualified(&edge) + if is_locked { ", which is locked" } else { "" };
+            self.say(depth, Statement::Arrow { from: snapshot.name(from), to, qualifier });
+            if !is_locked && (self.members.counts(&edge).upper || *mode == Mode::All) {
+                self.arrow(edge.node.object, arrow, index + 1, depth + 1)?;
+            }
         }
         Ok(())
     }
@@ -191,7 +197,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
         let objects = self.members.checked.nodes().filter(|subject| subject.relation == RelationKey::NONE);
         let edges = objects.flat_map(|subject| snapshot.direct(node, subject)).chain(usersets);
         for edge in Order::ByName.apply(snapshot, edges) {
-            if self.is_full() || self.members.is_in(edge.node)?.is_no() {
+            if self.is_full() || !self.members.counts(&edge).upper || self.members.is_in(edge.node)?.is_no() {
                 continue;
             }
             let qualifier = self.qualified(&edge);

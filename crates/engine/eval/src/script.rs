@@ -11,6 +11,7 @@
 //! relationship group:eng#member@user:alice
 //! lock l1 user:eve until 2026-12-01T00:00:00Z because the laptop was stolen
 //! risk user:bob 80
+//! contract user:cy 2026-12-01T00:00:00Z
 //! | definition user {}
 //! | definition document { relation viewer: user with c permission view = viewer }
 //! context {"k": "v"}
@@ -177,6 +178,7 @@ impl<S: Snapshot> ScriptState<S> {
                 self.facts.push(Fact::Grant(Box::new(grant)));
             }
             ["deactivate", subject] => self.facts.push(Fact::Deactivation(subject.parse()?)),
+            ["contract", subject, end] => self.facts.push(Fact::Contract(subject.parse()?, end.parse()?)),
             ["lock", id, target, words @ ..] => self.facts.push(Fact::Lock(Box::new(lock(id, target, words)?))),
             ["risk", subject, score] => {
                 let score = score.parse::<u32>().map_err(|_| LineError::Unclear)?;

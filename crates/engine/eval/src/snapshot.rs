@@ -214,10 +214,15 @@ pub trait Snapshot {
     }
     /// Returns the distinct types and relations of the usersets that have grants.
     fn granted_usersets(&self) -> Vec<(TypeKey, RelationKey)>;
-    /// Returns whether the tenant may have any locks or deactivations.
+    /// Returns whether the revision precedes cluster version 14. Until then a grant met no ban, access flowed through locked objects,
+    /// and the end of a contract denied nothing.
+    fn has_old_rules(&self) -> bool;
+    /// Returns whether the tenant may have any locks, deactivations or contracts.
     fn has_locks(&self) -> bool;
     fn deactivated(&self, subject: &Object) -> Bounds;
-    /// Returns the subjects that may be deactivated, in arbitrary order and possibly repeated. Used only by lookups.
+    /// Returns the time from which an external subject counts as deactivated.
+    fn contract_end(&self, subject: &Object) -> Option<Timestamp>;
+    /// Returns the subjects that may be deactivated or have a contract, in arbitrary order and possibly repeated. Used only by lookups.
     fn deactivations(&self) -> impl Iterator<Item = &Object>;
     /// Returns the risk score of a subject, or `None` if none was set.
     fn risk(&self, subject: &Object) -> Option<Scored>;

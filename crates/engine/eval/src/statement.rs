@@ -83,7 +83,7 @@ pub enum Statement {
     Scopes(Vec<String>),
     /// None of the holders has a grant on one of the scopes.
     NoGrant,
-    /// A lock covers the subject or the resource. `id` is `None` while its creation is pending.
+    /// A lock covers the subject, the resource, or an object that access would flow through. `id` is `None` while its creation is pending.
     Lock {
         id: Option<LockId>,
         target: Arc<str>,
@@ -124,6 +124,8 @@ pub struct ExplainedGrant {
 pub enum Flaw {
     /// Its role lacks this permission.
     Lacks(Permission),
+    /// Its holder is banned by one of these relations or permissions on every way from its scope.
+    Banned(Vec<Arc<str>>),
     MayHaveEnded,
     Uncertain(Truth),
 }
@@ -141,7 +143,7 @@ pub fn contributing(steps: &[ExplainedStep]) -> impl Iterator<Item = &Statement>
                 | Statement::Member { truth: Truth::Fails | Truth::Pending, .. }
                 | Statement::Granted(Truth::Fails | Truth::Pending)
                 | Statement::Grant {
-                    flaw: Some(Flaw::Lacks(_) | Flaw::MayHaveEnded | Flaw::Uncertain(Truth::Pending)),
+                    flaw: Some(Flaw::Lacks(_) | Flaw::Banned(_) | Flaw::MayHaveEnded | Flaw::Uncertain(Truth::Pending)),
                     ..
                 }
         );
@@ -290,6 +292,7 @@ impl fmt::Display for Flaw {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Lacks(permission) => write!(f, "does not include {permission}"),
+            Self::Banned(bans) => write!(f, "is overridden by the ban in {}", bans.join(", ")),
             Self::MayHaveEnded => f.write_str("may have ended"),
             Self::Uncertain(truth) => write!(f, "{truth}"),
         }

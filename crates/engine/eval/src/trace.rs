@@ -65,8 +65,8 @@ pub enum StepKind {
     Permission,
     /// A grant that connects the subject to the resource.
     Grant(GrantId),
-    /// A lock that covers the subject or the resource. The ID is `None` while its creation is pending, and for a
-    /// deactivation.
+    /// A lock that covers the subject or the resource. The ID is `None` while its creation is pending, for a
+    /// deactivation, and for an object that access would flow through.
     Lock(Option<LockId>),
 }
 
@@ -131,6 +131,7 @@ pub fn trace<'a, S: Snapshot>(
             if value.is_yes() {
                 break;
             }
+            let by_grant = by_grant.and(joined.passage(joined.item(query.permission), row.scope)?.value);
             step.expires = earliest(step.expires, row.end);
             grant = by_grant.is_yes().then_some(id);
             step.steps.push(grant_step(snapshot, &row, &by_grant));
@@ -244,7 +245,7 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
         let item = self.members.program.item(key);
         let node = NodeKey { relation: item.name, object };
         let question = (object, key);
-        let known = self.known.get(&(object, key));
+        let known = self.known.get(&question);
         let known = known.filter(|(known, _)| *known == value && !item.wavers).map(|(_, expires)| *expires);
         let is_checked = self.members.checked.subject == Some(node);
         let is_loop = self.members.is_being_answered(question);
@@ -347,7 +348,14 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
             Expr::Exclusion(operands) => {
                 let [base, taken] = &**operands;
                 let value = self.expr(object, name, base, so_far)?;
-                if value.is_no() { Ok(value) } else { Ok(value.without(self.expr(object, name, taken, so_far)?)) }
+                if value.is_no() {
+                    return Ok(value);
+                }
+                let outer = self.members.purpose;
+                self.members.purpose = outer.subtracted();
+                let excluded = self.expr(object, name, taken, so_far)?;
+                self.members.purpose = outer;
+                Ok(value.without(excluded))
             }
         }
     }
@@ -384,21 +392,25 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
         };
         let mut any = Value::NO;
         let mut all = Value::YES;
-        let list = List::Arrow(NodeKey { relation: *relation, object }, arrow, index);
+        let from = NodeKey { relation: *relation, object };
+        let list = List::Arrow(from, arrow, index);
         let (edges, has_omitted) = self.members.shown(list, if *mode == Mode::Any { STEPS_MAX } else { usize::MAX })?;
         self.has_omitted |= has_omitted;
         for edge in edges {
             let validity = self.visit_edge(&edge)?;
-            let leads_there = !validity.clone().value().is_no();
+            let counts = self.members.counts(&edge);
+            let leads_there = !validity.clone().value().is_no() && (counts.upper || *mode == Mode::All);
             let to = snapshot.name(NodeKey::object(edge.node.object));
             let rest =
                 if leads_there { self.arrow(edge.node.object, &to, arrow, index + 1, so_far)? } else { Value::NO };
+            let flowing = self.members.flowing_by_arrow(from, &edge, rest.clone())?;
+            let rest = self.stopped(&to, &rest, flowing, so_far);
             if !leads_there || !rest.is_no() {
                 self.note(&edge, &validity, so_far);
             }
             let EdgeValidity { is_there, caveat } = validity;
             let holds = caveat.and(rest);
-            any = any.or(holds.clone().and(is_there.into()));
+            any = any.or(holds.clone().and(is_there.and(counts).into()));
             all = all.and(holds.or(Value::YES.without(is_there.into())));
             if (*mode == Mode::Any && any.is_yes()) || (*mode == Mode::All && all.is_no() && self.truncated) {
                 break;
@@ -417,7 +429,7 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
             for edge in snapshot.direct(node, subject) {
                 let validity = self.visit_edge(&edge)?;
                 self.note(&edge, &validity, so_far);
-                value = value.or(validity.value());
+                value = value.or(validity.value().and(self.members.counts(&edge).into()));
             }
         }
         if value.is_yes() {
@@ -439,15 +451,25 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
                 continue;
             }
             let validity = self.visit_edge(&edge)?;
-            let leads_there = !validity.clone().value().is_no();
+            let leads_there = !validity.clone().value().is_no() && self.members.counts(&edge).upper;
             let name = snapshot.name(NodeKey::object(edge.node.object));
             let is_in = if leads_there { self.below(edge.node.object, &name, item, so_far)? } else { Value::NO };
+            let flowing = self.members.flowing(edge.node.object, is_in.clone())?;
+            let is_in = self.stopped(&name, &is_in, flowing, so_far);
             if !leads_there || !is_in.is_no() {
                 self.note(&edge, &validity, so_far);
             }
             value = value.or(validity.value().and(is_in));
         }
         Ok(value)
+    }
+
+    /// Adds a step if a lock on an object leaves less of its result, and returns what is left.
+    fn stopped(&self, object: &Arc<str>, result: &Value, left: Value, so_far: &mut StepParts) -> Value {
+        if left != *result && !self.truncated {
+            so_far.steps.push(TraceStep::leaf(Arc::clone(object), "lock", StepKind::Lock(None), step_answer(&left)));
+        }
+        left
     }
 
     /// Evaluates a relationship and counts the visit.
@@ -459,7 +481,7 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
     /// Records the caveat of a relationship, and its expiry if the relationship may hold.
     fn note(&self, edge: &Edge, validity: &EdgeValidity, so_far: &mut StepParts) {
         let snapshot = self.members.snapshot;
-        let Some(qualifier) = edge.qualifier.map(|key| snapshot.qualifier(key)) else { return };
+        let Some(qualifier) = edge.qualifier.map(|key| snapshot.qualifier(key).unmarked()) else { return };
         if !validity.clone().value().is_no() {
             so_far.expires = earliest(so_far.expires, qualifier.expires);
         }

@@ -84,6 +84,17 @@ impl Reached {
         way
     }
 
+    /// Returns the nodes on the [path](Reached::path_to) to a node, without its two ends.
+    pub(crate) fn between(&self, node: NodeKey) -> impl Iterator<Item = NodeKey> {
+        let path = std::iter::successors(self.position(node), |position| Some(self.from[*position].0));
+        path.take_while(|position| self.from[*position].0 != *position).skip(1).map(|position| self.nodes[position])
+    }
+
+    /// Returns the nodes that were reached through an edge.
+    pub(crate) fn beyond_starts(&self) -> impl Iterator<Item = NodeKey> {
+        self.nodes.iter().zip(&self.from).filter(|(_, (_, length))| *length > 0).map(|(node, _)| *node)
+    }
+
     /// Visits every node reachable from `starts`, which are certain. Returns false if it stopped at more than `max`
     /// nodes or uncertain edges.
     pub(crate) fn walk<I: Iterator<Item = Edge>>(

@@ -25,7 +25,7 @@ use portcullis_model::{Actor, Clock, Deactivation, Grant, GrantId, Lock, Reason,
 use portcullis_schema::Edition;
 
 use crate::metadata::{Annotatable, Reserved};
-use crate::outcome::{Counts, Deleted, DeletedObject, Imported, Redelivered, WrittenRole};
+use crate::outcome::{Counts, Deleted, DeletedObject, Imported, Offboarding, Redelivered, WrittenRole};
 use crate::{Effect, Refusal, State, Unreadable, WriteSet};
 use elevation::Elevation;
 use import::Record;
@@ -63,7 +63,6 @@ pub use locks::delete_lock::DeleteLock;
 pub use locks::expire_locks::{DueLock, ExpireLocks};
 pub use locks::set_risk::SetRisk;
 pub use offboarding::deactivate_subject::DeactivateSubject;
-pub(crate) use offboarding::offboard_subject::Kept;
 pub use offboarding::offboard_subject::{Links, OffboardKeepingLinks, OffboardSubject, Offboarded};
 pub use offboarding::reactivate_subject::ReactivateSubject;
 pub use openfga::{CreateStore, WriteAssertions, WriteModel, WriteTuples};
@@ -158,7 +157,7 @@ commands! {
         DeactivateSubject(DeactivateSubject) -> Box<Deactivation> =
             tenant(AddsNot, Free, Stamps, Removes);
         ReactivateSubject(ReactivateSubject) -> () = tenant(AddsNot, Free, Stamps, Writes);
-        OffboardSubject(OffboardSubject) -> Box<Offboarded> =
+        OffboardSubject(OffboardSubject) -> Offboarding =
             tenant(AddsNot, Free, Stamps, RemovesObject(&it.subject, Some(it.max), Links::Delete));
         RestoreCluster(Box<RestoreCluster>) = cluster(AddsNot, Stamps, Writes),
             blank { for authority in &mut it.authorities { authority.sealed_key.clear(); } };
@@ -186,7 +185,7 @@ commands! {
         ApplyConfiguration(Box<configuration::ApplyConfiguration>) -> () =
             tenant(AddsAlso, Quota::Configuration(it), Stamps, Removes);
         #[strum(serialize = "OffboardSubject")]
-        OffboardKeepingLinks(OffboardKeepingLinks) -> Box<Offboarded> = {
+        OffboardKeepingLinks(OffboardKeepingLinks) -> Offboarding = {
             let OffboardSubject { subject, max } = &it.offboarding;
             tenant(AddsNot, Free, Stamps, RemovesObject(subject, Some(*max), Links::Keep))
         };
@@ -309,6 +308,14 @@ impl Command {
         } else {
             Ok(())
         }
+    }
+
+    /// Returns whether the command may raise the active version, and with it change the rules of every check. No write set says that.
+    pub fn may_change_rules(&self) -> bool {
+        use crate::shard::{ShardCommand, copy::Row};
+        let is_raise = |row: &Row| matches!(row, Row::Version(version) if *version >= crate::since::BANS_AND_LOCKS);
+        matches!(self, Self::RaiseVersion(it) if it.version >= crate::since::BANS_AND_LOCKS)
+            || matches!(self, Self::Shard(step) if matches!(&**step, ShardCommand::CopySystem(it) if it.rows.iter().any(is_raise)))
     }
 
     /// Returns the updates of relationships that the command spells out.

@@ -202,6 +202,11 @@ impl Effect {
         }
     }
 
+    /// Returns whether the effect may change the rules of every tenant's checks.
+    pub fn changes_rules(&self) -> bool {
+        matches!(self, Self::ActiveVersion(version) if *version >= crate::since::BANS_AND_LOCKS)
+    }
+
     pub fn webhook(tenant: &TenantId, id: &WebhookId, effect: WebhookEffect) -> Self {
         Self::Webhook { tenant: tenant.clone(), id: id.clone(), effect }
     }

@@ -141,7 +141,7 @@ fn changed_from_system(command: &Command) -> Option<BTreeSet<TenantId>> {
             ShardCommand::PlaceTenant(it) => [system, it.id.clone()].into(),
             ShardCommand::ReleaseTenant(it) => [system, it.id.clone()].into(),
             ShardCommand::BlockCaller(_) => [system].into(),
-            ShardCommand::CopySystem(_) => {
+            ShardCommand::CopySystem(_) if !command.may_change_rules() => {
                 command.write_set(&system).may_remove.iter().map(Touch::tenant).chain([&system]).cloned().collect()
             }
             _ => return None,

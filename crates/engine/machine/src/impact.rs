@@ -19,7 +19,7 @@ use portcullis_schema::Schema;
 use crate::command::Update;
 use crate::command::relationships::schemaless::MEMBER;
 use crate::openfga::replaced_models;
-use crate::{Read, State};
+use crate::{Read, State, since};
 
 /// What an update may do to [access](Schema::access_members).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -128,9 +128,13 @@ impl Classifier {
             classifier.mark(typed(read.positive), Use::Giving);
             classifier.mark(typed(read.negative), Use::Subtracted);
             classifier.mark(typed(read.followed), Use::Followed);
+            let has_holders = bans_holders(state, tenant, schema)?;
             let mut containers = Vec::new();
             let mut is_locked = false;
             for (of, name, relation) in schema.stored_relations() {
+                if has_holders && schema.links_holders_to_bans(of, name.as_str()) {
+                    classifier.mark([(Some(of.clone()), name.clone())], Use::Subtracted);
+                }
                 if schema.is_container(of, name.as_str()) {
                     is_locked |= relation.subjects.iter().any(|above| locked_types.contains(&above.object_type));
                     containers.push((Some(of.clone()), name));
@@ -178,7 +182,8 @@ impl Classifier {
     /// Returns `None` if the update leaves the relationship as it is.
     pub(crate) fn difference(&self, old: Option<&Qualifier>, update: &Update) -> Option<Difference> {
         let new = update.qualifier_after();
-        if old == new.as_ref() || (old.is_some() && matches!(update, Update::CreateIfAbsent(_))) {
+        if old == new.as_ref() || (old.is_some_and(|old| !old.is_kept()) && matches!(update, Update::CreateIfAbsent(_)))
+        {
             return None;
         }
         Some(match old.zip(new.as_ref()) {
@@ -274,6 +279,12 @@ pub(crate) fn ends_no_later(one: &Qualifier, other: &Qualifier) -> bool {
 /// Returns whether `wide` holds whenever `narrow` does.
 fn implies(narrow: &Qualifier, wide: &Qualifier) -> bool {
     ends_no_later(narrow, wide) && (wide.caveat.is_none() || wide.caveat == narrow.caveat)
+}
+
+/// Returns whether a role gives a permission whose bans apply to its holders, so that the links to those bans take access away.
+pub(crate) fn bans_holders<S: State>(state: &S, tenant: &TenantId, schema: &Schema) -> Read<bool> {
+    let banning = schema.banning_holders();
+    Ok(!banning.is_empty() && state.active_version()? >= since::BANS_AND_LOCKS && state.lists_any(tenant, banning)?)
 }
 
 fn typed(relations: BTreeSet<(TypeName, RelationName)>) -> impl Iterator<Item = RelationKey> {

@@ -42,7 +42,7 @@ mod refusal;
 pub mod removal;
 #[cfg(any(test, feature = "test-support"))]
 pub mod script;
-mod since;
+pub mod since;
 mod state;
 mod write_set;
 

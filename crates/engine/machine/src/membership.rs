@@ -4,7 +4,9 @@
 //! It knows only bounds: a caveat may or may not hold. A rule that allows something asks for the [lower](Bound::Lower) bound, and a
 //! rule that restricts asks for the [upper](Bound::Upper) one.
 //!
-//! INVARIANT: the evaluator's answer lies between the two bounds, whatever the context. Work is limited, but only relationships
+//! Locks change neither bound; [`Graph::admits`] leaves out what flows through a locked object.
+//!
+//! INVARIANT: without locks, the evaluator's answer lies between the two bounds, whatever the context. Work is limited, but only relationships
 //! that can lead to the target count against the limit, and reaching it widens the bounds instead of refusing the command.
 
 mod cache;
@@ -12,6 +14,7 @@ mod containers;
 pub(crate) mod reach;
 mod relationships;
 mod search;
+mod unlocked;
 
 use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
@@ -421,7 +424,7 @@ pub(crate) fn is_among<S: State>(
             crate::elevation::Memberships::of(context.state, context.tenant, who, context.clock)?.is_among(targets)
         );
     }
-    Ok(Graph::of(context)?.is_among(who, targets, Bound::Lower)?)
+    Ok(Graph::of(context)?.admits(who, targets)?)
 }
 
 /// Returns whether `inner` certainly is `outer` or one of its descendants, by the rules of the command's version.

@@ -11,6 +11,7 @@ mod elevation;
 mod erasure;
 pub(crate) mod locks;
 pub(crate) mod narrowing;
+pub(crate) mod offboarding;
 pub(crate) mod relay;
 pub(crate) mod shards;
 mod versions;

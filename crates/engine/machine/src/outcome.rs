@@ -2,7 +2,7 @@
 
 use portcullis_lease::Configuration;
 use portcullis_model::{
-    AccessRequest, AccessReview, Deactivation, Entitlement, External, Grant, GrantId, Lock, Role, Tenant,
+    AccessRequest, AccessReview, Deactivation, Entitlement, External, Grant, GrantId, Lock, Relationship, Role, Tenant,
 };
 use serde::{Deserialize, Serialize};
 
@@ -56,6 +56,18 @@ pub enum Outcome {
         deleted: u64,
         revoked: u64,
     },
+    /// Like `Offboarded`, with the relationships that were marked instead of deleted.
+    OffboardedKeeping {
+        ended: Box<Offboarded>,
+        kept: Vec<Relationship>,
+    },
+}
+
+impl Outcome {
+    /// Returns what an offboarding ended.
+    pub fn offboarded(&self) -> Option<&Offboarded> {
+        if let Self::Offboarded(ended) | Self::OffboardedKeeping { ended, .. } = self { Some(ended) } else { None }
+    }
 }
 
 /// The result of one kind of command. [`Outcome`] is its form on disk and between nodes.
@@ -78,6 +90,13 @@ pub struct WrittenExternal {
     pub external: Box<External>,
     /// The number of its grants that were shortened or revoked.
     pub capped: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Offboarding {
+    pub ended: Box<Offboarded>,
+    /// The relationships that were marked, if any.
+    pub kept: Option<Vec<Relationship>>,
 }
 
 /// The changed grant, or the request for the approval that the change needs.
@@ -147,7 +166,9 @@ outputs! {
     Box<Lock>: [lock] = [Lock(lock)];
     Box<AccessReview>: [review] = [AccessReview(review)];
     Box<Deactivation>: [deactivation] = [Deactivation(deactivation)];
-    Box<Offboarded>: [ended] = [Offboarded(ended)];
+    Offboarding:
+        [Self { ended, kept: None }] = [Offboarded(ended)],
+        [Self { ended, kept: Some(kept) }] = [OffboardedKeeping { ended, kept }];
     Counts: [Self { created, deleted }] = [Relationships { created, deleted }];
     Deleted: [Self { deleted, more }] = [Deleted { deleted, more }];
     DeletedObject: [Self { deleted, revoked }] = [DeletedObject { deleted, revoked }];

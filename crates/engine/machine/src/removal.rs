@@ -25,6 +25,8 @@ use portcullis_schema::{Edition, Schema, Shared};
 use crate::command::Stop;
 use crate::command::declaration::Intent;
 use crate::elevation::{Elevation, Put, SetEdit};
+use crate::impact::bans_holders;
+use crate::membership::GraphSource;
 use crate::membership::LockReach;
 use crate::openfga::{self, Exclusions};
 use crate::{Change, Command, Effect, Read, State, WebhookEffect, inert_effect};
@@ -264,6 +266,9 @@ impl Removals {
             }
             Effect::DeleteRelationship { relationship, .. } => Some(format!("deleted {relationship}")),
             Effect::PutRelationship { tenant, relationship } => self.write(state, tenant, relationship)?,
+            Effect::PutTuple { tuple, .. } if tuple.qualifier.is_kept() => {
+                Some(format!("kept {} only for its bans and locks", tuple.relationship))
+            }
             Effect::PutTuple { tenant, tuple } => self.write(state, tenant, &tuple.relationship)?,
             // The model before it stands for both.
             Effect::PutSchema { .. } if change.effects.iter().any(|it| matches!(it, Effect::OpenFga { .. })) => None,
@@ -317,9 +322,13 @@ impl Removals {
         let relation = &relationship.relation;
         let key = (tenant.clone(), object_type.clone(), relation.clone());
         if !self.exclusions.contains_key(&key) {
-            let mut later = self.survey.schemas.get(tenant).into_iter().flatten();
-            let is_exclusion = Exclusions::of(state, tenant)?.contains(relationship)
-                || later.any(|schema| schema.takes_away(object_type, relation.as_str()));
+            let later = self.survey.schemas.get(tenant).into_iter().flatten();
+            let mut is_exclusion = Exclusions::of(state, tenant)?.contains(relationship)
+                || later.clone().any(|schema| schema.takes_away(object_type, relation.as_str()));
+            for schema in state.schemas_of(tenant)?.iter().chain(later) {
+                is_exclusion |= schema.links_holders_to_bans(object_type, relation.as_str())
+                    && bans_holders(state, tenant, schema)?;
+            }
             self.exclusions.insert(key.clone(), is_exclusion);
         }
         Ok(self.exclusions[&key])

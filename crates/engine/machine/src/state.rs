@@ -6,9 +6,9 @@ use portcullis_lease::Configuration;
 use portcullis_model::{
     AccessRequest, AccessReview, AccessReviewId, ClusterId, Deactivation, DeadLetter, Entitlement, EntitlementId,
     External, Grant, GrantConstraints, GrantFilter, GrantId, IdempotencyKey, Label, Lock, LockId, NodeId, Object,
-    Qualifier, Quotas, Relationship, RequestId, ReviewedGrant, Revision, Risk, Role, RoleId, Route, Separation,
-    SigningKeys, Subject, Tenant, TenantId, Timestamp, TrustBundle, Tuple, TupleFilter, TypeName, Webhook, WebhookId,
-    WebhookProgress, WitnessedHead,
+    Permission, Qualifier, Quotas, Relationship, RequestId, ReviewedGrant, Revision, Risk, Role, RoleId, Route,
+    Separation, SigningKeys, Subject, Tenant, TenantId, Timestamp, TrustBundle, Tuple, TupleFilter, TypeName, Webhook,
+    WebhookId, WebhookProgress, WitnessedHead,
 };
 use portcullis_schema::Schema;
 
@@ -82,6 +82,10 @@ pub trait State: crate::idp::Records + crate::openfga::Records + crate::shard::R
     fn has_role(&self, tenant: &TenantId, role: &RoleId) -> Read<bool> {
         Ok(self.role(tenant, role)?.is_some())
     }
+    /// Whether a role lists one of the permissions, by name or by its wildcard.
+    fn lists_any(&self, tenant: &TenantId, permissions: &[Permission]) -> Read<bool> {
+        Ok(self.roles(tenant)?.iter().any(|role| permissions.iter().any(|one| role.lists(one))))
+    }
     /// Whether a role can be held only through an access request.
     fn is_elevated_only(&self, tenant: &TenantId, role: &RoleId) -> Read<bool>;
     /// The roles that inherit a role directly.
@@ -145,6 +149,10 @@ pub trait State: crate::idp::Records + crate::openfga::Records + crate::shard::R
     fn relationships(&self, tenant: &TenantId, filter: &TupleFilter, max: usize) -> Read<Vec<Relationship>> {
         let tuples = self.tuples_where(tenant, filter, max, &|_| true)?;
         Ok(tuples.into_iter().map(|tuple| tuple.relationship).collect())
+    }
+    /// Up to `max` tuples that match and that no offboarding has kept, in their order.
+    fn unmarked(&self, tenant: &TenantId, filter: &TupleFilter, max: usize) -> Read<Vec<Tuple>> {
+        self.tuples_where(tenant, filter, max, &|tuple| !tuple.qualifier.is_kept())
     }
     fn entitlement(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<Option<Entitlement>>;
     /// The entitlements of a tenant, in the order of their ids.

@@ -261,7 +261,11 @@ fn is_declared<'a>(effect: &Effect, adds: &mut Declared<'a>, removes: &mut Decla
         Effect::PutRelationship { tenant, relationship } => {
             adds.any(|touch| touch.covers_relationship(tenant, relationship))
         }
-        Effect::PutTuple { tenant, tuple } => adds.any(|touch| touch.covers_relationship(tenant, &tuple.relationship)),
+        // A marked relationship is between a stored and a deleted one, and a pending removal stands for both.
+        Effect::PutTuple { tenant, tuple } => {
+            let covers = |touch: &Touch| touch.covers_relationship(tenant, &tuple.relationship);
+            adds.any(covers) || (tuple.qualifier.is_kept() && removes.any(covers))
+        }
         Effect::PutSchema { tenant, .. } => {
             adds.any(|touch| touch.covers_schema(tenant)) && removes.any(|touch| touch.covers_schema(tenant))
         }

@@ -44,12 +44,9 @@ impl Schema {
         None
     }
 
-    /// Describes the flaws of bans that no write is refused for: a model's, older ones, and a new type that does not pass a ban on.
+    /// Describes the flaws of bans that no write is refused for: older ones, and a new type that does not pass a ban on.
     pub fn ineffective_bans(&self, old: Option<&Self>) -> Vec<String> {
         let mut found = Vec::new();
-        if self.is_model() {
-            found.extend(self.broken_ban(old));
-        }
         let Some(old) = old else { return found };
         for ban in self.bans() {
             let (_, without) = self.targets(ban.of, ban.arrow);
@@ -76,7 +73,7 @@ impl Schema {
             let after = new.definition(definition.name());
             for permission in definition.permissions() {
                 if after.is_none_or(|after| after.permission(permission.name.as_str()).is_none())
-                    && let Some(restriction) = permission.restriction_of_grants()
+                    && let Some(restriction) = self.restriction_of_holders(definition.name(), permission)
                 {
                     let name = Permission { object_type: definition.name().clone(), name: permission.name.clone() };
                     found.push((name, restriction.to_string()));
@@ -84,6 +81,20 @@ impl Schema {
             }
         }
         found
+    }
+
+    /// Returns the part of a permission that can deny the holder of a grant.
+    pub(crate) fn restriction_of_holders<'a>(
+        &self,
+        of: &TypeName,
+        permission: &'a schema::Permission,
+    ) -> Option<&'a Expression> {
+        let whole = &permission.expression;
+        if whole.names_granted() {
+            crate::bypass::restrictions(whole).into_iter().find(|operator| operator.names_granted())
+        } else {
+            self.has_bans(of, permission.name.as_str()).then_some(whole)
+        }
     }
 
     fn bans(&self) -> impl Iterator<Item = Ban<'_>> {
@@ -130,13 +141,6 @@ impl Ban<'_> {
 impl fmt::Display for Ban<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "`{}#{}`: the ban `{}`", self.of, self.permission.name, self.arrow)
-    }
-}
-
-impl schema::Permission {
-    /// Returns the outermost `-` or `&` that applies to `granted`.
-    pub(crate) fn restriction_of_grants(&self) -> Option<&Expression> {
-        crate::bypass::restrictions(&self.expression).into_iter().find(|operator| operator.names_granted())
     }
 }
 
@@ -194,10 +198,14 @@ mod tests {
 
     #[test]
     fn only_a_permission_that_restricted_grants_is_missed() {
-        let old =
-            schema("a", "a", "permission edit = viewer + (granted - parent->a) permission view = granted + viewer");
+        let old = schema(
+            "a",
+            "a",
+            "permission edit = viewer + (granted - parent->a) permission view = granted + viewer
+                permission read = viewer - parent->a permission list = viewer",
+        );
         let dropped = old.dropped_restrictions(&schema("a", "a", ""));
         let dropped: Vec<String> = dropped.iter().map(|(name, expression)| format!("{name} = {expression}")).collect();
-        assert_eq!(dropped, ["record#edit = granted - parent->a"]);
+        assert_eq!(dropped, ["record#edit = granted - parent->a", "record#read = viewer - parent->a"]);
     }
 }

@@ -1,7 +1,8 @@
 //! Finds the restrictions in a schema that do not apply to the holders of grants.
 //!
-//! A restriction is a `-`, `&` or `.all` on the same object, a `-` across any arrow, or a `&` or `.all` across containers. Across
-//! other arrows, `&` is how schemas model role bindings, which restrict nothing.
+//! Holders ignore a `&` or `.all` on the same object or across containers. Across other arrows, `&` is how schemas model role
+//! bindings, which restrict nothing. They miss a `-` if another [way](crate::ways) avoids it, or if it is inherited by a permission
+//! that names `granted`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -48,13 +49,18 @@ impl Schema {
             }
             let mut sources = self.sources(object_type, permission);
             // The author has placed grants beside this object's restrictions, but may not have thought of inherited ones.
-            if permission.expression.names_granted() {
+            let places_grants = permission.expression.names_granted();
+            if places_grants {
                 sources.retain(|source| !source.path.is_empty());
             }
             let mut found = Vec::new();
             for source in sources {
                 let operators = restrictions(&source.permission.expression).into_iter();
-                let operators = operators.filter(|it| source.is_contained || matches!(it, Expression::Exclusion(..)));
+                let operators = operators.take(SOURCES_MAX).filter(|operator| {
+                    let Expression::Exclusion(base, ban) = operator else { return source.is_contained };
+                    let is_beside_holders = source.path.is_empty() && self.is_local(object_type, base);
+                    places_grants || (is_beside_holders && self.holders_miss(object_type, permission, ban))
+                });
                 found.extend(operators.take(RESTRICTIONS_MAX + 1).map(|operator| (source.clone(), operator)));
                 if found.len() > RESTRICTIONS_MAX {
                     break;
@@ -62,6 +68,35 @@ impl Schema {
             }
             (!found.is_empty()).then_some(Bypass { schema: self, object_type, permission, restrictions: found })
         })
+    }
+
+    /// Returns whether a way that starts at the object avoids a ban, which the permission does not subtract itself.
+    fn holders_miss(&self, object_type: &TypeName, permission: &Permission, ban: &Expression) -> bool {
+        let is_it = |operator: &Expression| matches!(operator, Expression::Exclusion(_, taken) if **taken == *ban);
+        if restrictions(&permission.expression).into_iter().any(is_it) {
+            return false;
+        }
+        let mut seen = BTreeSet::new();
+        let mut waiting = vec![&permission.expression];
+        while let Some(expression) = waiting.pop() {
+            match expression {
+                Expression::SelfObject | Expression::Granted => return true,
+                Expression::Computed(name) if seen.insert(name) => {
+                    let used = self.definition(object_type).and_then(|it| it.permission(name.as_str()));
+                    let Some(used) = used else { return true };
+                    waiting.push(&used.expression);
+                }
+                Expression::Union(operands) => waiting.extend(operands),
+                Expression::Exclusion(base, _) if !is_it(expression) => waiting.push(base),
+                // An intersection has a warning of its own.
+                Expression::Nil
+                | Expression::Computed(_)
+                | Expression::Arrow(_)
+                | Expression::Intersection(_)
+                | Expression::Exclusion(..) => {}
+            }
+        }
+        false
     }
 
     /// Returns whether `granted` is restricted by something that reaches another object, as an inherited restriction does.
@@ -208,9 +243,6 @@ impl Bypass<'_> {
             whole if restrictions(whole).into_iter().any(Expression::names_granted) => {
                 replace_granted(whole, &Expression::Exclusion(Box::new(Expression::Granted), bans))
             }
-            Expression::Exclusion(base, taken) if *taken == bans => {
-                Expression::Exclusion(Box::new(union([operands(base), &[Expression::Granted]].concat())), bans)
-            }
             whole => {
                 let others = operands(whole).iter().filter(|operand| **operand != Expression::Granted).cloned();
                 union(others.chain([Expression::Exclusion(Box::new(Expression::Granted), bans)]).collect())
@@ -264,6 +296,12 @@ impl fmt::Display for Bypass<'_> {
         };
         let place = format!("{}#{}", source.object_type, source.permission.name);
         write!(f, "a grant of `{object_type}#{name}` ignores the `{sign}` in `{place}`: ")?;
+        if matches!(operator, Expression::Exclusion(..)) && !self.permission.expression.names_granted() {
+            return write!(
+                f,
+                "another way to `{name}` avoids that ban, so repeat it in `{name}` if holders must meet it"
+            );
+        }
         if schema.is_model() {
             return f.write_str("an OpenFGA model cannot restrict grants, so give this access with tuples instead");
         }
@@ -308,16 +346,25 @@ mod tests {
     #[test]
     fn the_suggested_line_compiles_and_ends_the_warning() {
         for (view, corrected) in [
-            ("viewer - banned", "(viewer + granted) - banned"),
             ("(parent->view + granted) - banned", "(parent->view + (granted - parent->banned)) - banned"),
-            ("edit", "edit + (granted - banned)"),
             ("granted + parent->view", "parent->view + (granted - parent->banned)"),
-            ("parent->view + role->view", "parent->view + role->view + (granted - (parent->banned + role->banned))"),
+            (
+                "granted + parent->view + role->view",
+                "parent->view + role->view + (granted - (parent->banned + role->banned))",
+            ),
         ] {
             let found = warning(view).unwrap();
             assert!(found.contains(&format!("`permission view = {corrected}`")), "{found}");
             assert_eq!(warning(corrected), None);
         }
+    }
+
+    #[test]
+    fn only_a_ban_that_holders_miss_has_a_warning() {
+        for view in ["viewer - banned", "edit", "viewer + parent->view", "viewer + (edit - banned)", "role->view"] {
+            assert_eq!(warning(view), None, "{view}");
+        }
+        assert!(warning("viewer + edit").unwrap().contains("ignores the `-` in `doc#edit`: another way"));
     }
 
     #[test]
@@ -332,12 +379,12 @@ mod tests {
 
     #[test]
     fn the_warning_names_a_permission_that_the_line_also_gives() {
-        assert!(warning("viewer - banned permission delete = view").unwrap().ends_with("such as `doc#delete`"));
-        assert!(!warning("viewer - banned").unwrap().contains("also gives"));
+        assert!(warning("viewer & banned permission delete = view").unwrap().ends_with("such as `doc#delete`"));
+        assert!(!warning("viewer & banned").unwrap().contains("also gives"));
     }
 
     #[test]
     fn a_wide_permission_gets_a_short_warning() {
-        assert!(warning(&vec!["(viewer - banned)"; 3_000].join(" + ")).unwrap().len() < 200);
+        assert!(warning(&vec!["(viewer & banned)"; 3_000].join(" + ")).unwrap().len() < 200);
     }
 }

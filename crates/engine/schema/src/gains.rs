@@ -34,7 +34,8 @@ pub(crate) fn gives_access(kind: &ChangeKind, old: &Schema, new: &Schema) -> boo
         }
         ChangeKind::PermissionExpressionChanged(of, name) => {
             let name = name.as_str();
-            let is_narrower = permission(old, of, name).zip(permission(new, of, name)).is_some_and(narrows);
+            let both = permission(old, of, name).zip(permission(new, of, name));
+            let is_narrower = both.is_some_and(|(before, after)| narrows(old, of, before, after));
             !is_narrower || name == CONTAINERS || old.takes_away(of, name) || new.takes_away(of, name)
         }
         ChangeKind::DefinitionDocChanged(_)
@@ -57,7 +58,7 @@ fn restricts(schema: &Schema, of: &Definition, name: &str) -> bool {
     name == CONTAINERS
         || schema.takes_away(of.name(), name)
         || is_target_of_all(schema, name)
-        || of.permission(name).is_some_and(|it| it.restriction_of_grants().is_some())
+        || of.permission(name).is_some_and(|it| schema.restriction_of_holders(of.name(), it).is_some())
 }
 
 fn is_target_of_all(schema: &Schema, name: &str) -> bool {
@@ -68,14 +69,20 @@ fn is_target_of_all(schema: &Schema, name: &str) -> bool {
     })
 }
 
-fn narrows((before, after): (&Permission, &Permission)) -> bool {
+fn narrows(old: &Schema, of: &TypeName, before: &Permission, after: &Permission) -> bool {
+    let name = before.name.as_str();
     // A permission that does not name `granted` counts every grant, and one that does passes its grants on to others.
     let keeps_grants = match (before.expression.names_granted(), after.expression.names_granted()) {
         (false, true) => false,
-        (true, false) => before.restriction_of_grants().is_none(),
+        (true, false) => old.restriction_of_holders(of, before).is_none(),
         (false, false) | (true, true) => true,
     };
-    keeps_grants && implies(&after.expression, &before.expression, &mut { STEPS_MAX })
+    // Without one of its ways, a holder may no longer meet the ban on it, here or in a permission that uses this one.
+    let may_free_holders = old.has_bans(of, name) && !old.banning_holders().is_empty();
+    let only_subtracts = matches!(&after.expression, Expression::Exclusion(base, _) if **base == before.expression);
+    keeps_grants
+        && (only_subtracts || !may_free_holders)
+        && implies(&after.expression, &before.expression, &mut { STEPS_MAX })
 }
 
 /// Returns whether `wide` clearly holds wherever `narrow` does.

@@ -55,7 +55,7 @@ impl<'a> Hierarchy<'a> {
         links.retain(|link| {
             let leads_down = real_links.contains(&(link.container, link.child))
                 && !real_links.contains(&(link.child, link.container));
-            !(link.is_gap && (leads_down || schema.definition(link.container).is_some_and(is_person)))
+            !(link.is_gap && (leads_down || schema.definition(link.container).is_some_and(Definition::is_person)))
         });
         let mut links: Vec<Link<'a>> = links.into_iter().collect();
         links.sort_by_key(|link| link.container);
@@ -184,11 +184,13 @@ fn followed_by_arrows(schema: &Schema) -> BTreeSet<(&TypeName, &RelationName, &T
     followed
 }
 
-/// People are related only to other people. So is a container whose access comes from grants alone, but that names `granted`.
-fn is_person(definition: &Definition) -> bool {
-    let mut subjects = definition.relations().iter().flat_map(|relation| &relation.subjects);
-    subjects.all(|subject| subject.object_type == *definition.name())
-        && !definition.permissions().iter().any(|permission| permission.expression.names_granted())
+impl Definition {
+    /// People are related only to other people. So is a container whose access comes from grants alone, but that names `granted`.
+    pub fn is_person(&self) -> bool {
+        let mut subjects = self.relations().iter().flat_map(|relation| &relation.subjects);
+        subjects.all(|subject| subject.object_type == *self.name())
+            && !self.permissions().iter().any(|permission| permission.expression.names_granted())
+    }
 }
 
 #[cfg(test)]

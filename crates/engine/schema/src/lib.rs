@@ -44,6 +44,7 @@ mod syntax;
 #[cfg(test)]
 mod tests;
 mod token;
+mod ways;
 
 pub use bypass::Bypass;
 pub use caveat::{Caveat, Parameter, ParameterType};

@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 use portcullis_model::{RelationName, TypeName};
 
 use crate::expression::{Arrow, Expression, Mode};
+use crate::graph::{Edge, EdgeKind};
 use crate::schema::{Member, Schema, SubjectKind};
+use crate::ways::closure;
 
 /// The relations that some relations and permissions read, by type and stored name. A relation can be in every set.
 #[derive(Debug, Default)]
@@ -42,6 +44,25 @@ impl Schema {
             }
         }
         walk.found
+    }
+
+    /// Returns the stored relations that a `-` or an `.all` reads on its own object, without going through an arrow or a userset.
+    pub fn subtracted_directly(&self) -> BTreeSet<(TypeName, RelationName)> {
+        let nodes = &self.graph().nodes;
+        let is_near = |edge: &&Edge| matches!(edge.way, EdgeKind::Computed | EdgeKind::Followed);
+        let subtracted = nodes.iter().flat_map(|node| &node.edges).filter(|edge| edge.takes).filter(is_near);
+        let reached = closure(subtracted.map(|edge| edge.to), |id| nodes[id].edges.iter().filter(is_near));
+        let relations = reached.into_iter().map(|id| &nodes[id]).filter(|node| !node.is_permission);
+        relations.filter_map(|node| stored(self, &node.object_type, node.name.as_str())).collect()
+    }
+
+    /// Returns the stored relations that only ever take access away: no permission gives through them, and none is used as a userset.
+    pub fn pure_bans(&self) -> BTreeSet<(TypeName, RelationName)> {
+        let nodes = &self.graph().nodes;
+        let usersets = nodes.iter().flat_map(|node| &node.edges).filter(|edge| edge.way == EdgeKind::Userset);
+        let tops = (0..nodes.len()).filter(|id| !self.subtracted().contains(id)).chain(usersets.map(|edge| edge.to));
+        let read = self.polarities(tops.map(|id| (&nodes[id].object_type, nodes[id].name.as_str())));
+        &read.negative - &read.positive
     }
 
     /// Returns the members that stand for access: every permission, and every relation that no permission subtracts.

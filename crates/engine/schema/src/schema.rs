@@ -15,6 +15,7 @@ use crate::graph::Graph;
 use crate::location::Location;
 use crate::name::CaveatName;
 use crate::shared::Shared;
+use crate::ways::Ways;
 
 /// A valid schema. Cheap to clone.
 ///
@@ -34,6 +35,7 @@ struct Inner {
     subtracted: BTreeSet<usize>,
     wavering: BTreeSet<usize>,
     granting: BTreeSet<usize>,
+    ways: Ways,
     containers: BTreeMap<TypeName, Vec<RelationName>>,
 }
 
@@ -162,8 +164,9 @@ impl Schema {
         let wavering = dependency::wavering(&graph);
         let granting = granted::dependents(&items, &graph);
         let containers = containers::declared(&items);
+        let ways = Ways::of(&items, &graph);
         let inner =
-            Inner { directives, items, definitions, caveats, graph, subtracted, wavering, granting, containers };
+            Inner { directives, items, definitions, caveats, graph, subtracted, wavering, granting, ways, containers };
         Self(Arc::new(inner), None)
     }
 
@@ -213,6 +216,10 @@ impl Schema {
 
     pub(crate) fn containers(&self) -> &BTreeMap<TypeName, Vec<RelationName>> {
         &self.0.containers
+    }
+
+    pub(crate) fn ways(&self) -> &Ways {
+        &self.0.ways
     }
 
     pub(crate) fn granting(&self) -> &BTreeSet<usize> {

@@ -4,7 +4,6 @@ use clap::Subcommand;
 use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::Object;
-use portcullis_schema::{Schema, SubjectKind, compile};
 
 use super::grants::time;
 use super::pages::all_pages;
@@ -80,7 +79,6 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             }
             let answer = client.reactivate_subject(request).await?;
             output::one(output, &answer, |_| format!("{subject} is reactivated"));
-            warn_of_lost_bans(client, "this tenant").await;
         }
     }
     Ok(())
@@ -94,34 +92,9 @@ async fn reactivate_everywhere(
     let reactivate = async |tenant: &str| client.for_tenant(tenant).reactivate_subject(request.clone()).await.map(drop);
     let (rows, failed) = all_tenants::remove(client, &request.subject, "DEACTIVATION_NOT_FOUND", reactivate).await?;
     output::rows(output, &["tenant", "reactivated"], &rows);
-    for tenant in rows.iter().filter_map(|row| row.first()) {
-        warn_of_lost_bans(&client.for_tenant(tenant), &format!("tenant `{tenant}`")).await;
-    }
     failed.finish()?;
     anyhow::ensure!(!rows.is_empty(), "`{}` is not deactivated in any tenant", request.subject);
     Ok(())
-}
-
-/// Also warns if the schema cannot be read. The reactivation is in force by then, so that does not fail the command.
-async fn warn_of_lost_bans(client: &Client, place: &str) {
-    let may_ban = match client.read_schema(v1::ReadSchemaRequest::default()).await {
-        Ok(read) => compile(&read.schema).ok().is_none_or(|schema| bans_through_groups(&schema)),
-        Err(error) => error.reason() != "SCHEMA_NOT_FOUND",
-    };
-    if may_ban {
-        output::warnings(&[format!(
-            "{place} may ban through groups, and memberships that were removed or withheld during the deactivation are not \
-             restored, nor are their bans: lock the subject with `lock add` until you have restored them"
-        )]);
-    }
-}
-
-fn bans_through_groups(schema: &Schema) -> bool {
-    let read = schema.polarities(schema.access_members());
-    let subtracted = read.negative.iter().filter_map(|(of, name)| schema.relation_storing(of, name.as_str()));
-    let mut subjects = subtracted.flat_map(|relation| &relation.subjects);
-    subjects.any(|subject| matches!(subject.kind, SubjectKind::Userset(_)))
-        || !read.negative.is_disjoint(&read.followed)
 }
 
 fn fields(deactivation: &v1::Deactivation) -> [String; 4] {

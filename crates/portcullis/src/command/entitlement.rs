@@ -11,7 +11,6 @@ use portcullis_wire::{FieldMask, wire_step};
 
 use super::grants::wire_duration;
 use super::pages::all_pages;
-use super::warnings::{self, Change};
 use super::write_options;
 use crate::args::{AsOf, Write};
 
@@ -192,12 +191,12 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let options = Some(write_options(write));
             let answer =
                 client.create_entitlement(v1::CreateEntitlementRequest { tenant, entitlement, options }).await?;
-            print_written(client, output, answer.entitlement.unwrap_or_default()).await;
+            print(output, &answer.entitlement.unwrap_or_default());
             output::warnings(&answer.warnings);
         }
         Command::Edit(edit) => {
             let answer = client.edit_entitlement(edit_request(*edit)?).await?;
-            print_written(client, output, answer.entitlement.unwrap_or_default()).await;
+            print(output, &answer.entitlement.unwrap_or_default());
             output::warnings(&answer.warnings);
         }
         Command::Get { id, as_of } => {
@@ -230,11 +229,6 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         }
     }
     Ok(())
-}
-
-async fn print_written(client: &Client, output: Output, entitlement: v1::Entitlement) {
-    print(output, &entitlement);
-    warnings::print(client, Change::Grants(&[entitlement.into()])).await;
 }
 
 fn entitlement(id: &EntitlementId, policy: Policy) -> anyhow::Result<v1::Entitlement> {

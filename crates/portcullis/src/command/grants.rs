@@ -13,7 +13,6 @@ use portcullis_wire::{timestamp, wire_timestamp};
 
 use super::pages::all_pages;
 use super::target::{self, Revoked};
-use super::warnings::{self, Change};
 use super::{revision, write_options};
 use crate::args::{AsOf, Grant, Revoke};
 
@@ -171,7 +170,7 @@ pub(crate) async fn create(client: &Client, output: Output, grant: Grant) -> any
         None => eprintln!("the grant ends only when it is revoked"),
     }
     report_usable(answer.usable_for);
-    warnings::print(client, Change::Grants(&[grant.into()])).await;
+    output::warnings(&answer.warnings);
     Ok(())
 }
 

@@ -13,7 +13,6 @@ use portcullis_wire::wire_timestamp;
 
 use super::grants::{time, wire_duration};
 use super::pages::all_pages;
-use super::warnings::{self, Change};
 use super::write_options;
 use super::{all_tenants, coverage};
 use crate::args::{AsOf, Write};
@@ -90,7 +89,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let answer = client.create_lock(request).await?;
             output::one(output, &answer.lock.unwrap_or_default(), |lock| lock.id.clone());
             coverage::report(client, coverage::of_lock(&target)).await;
-            warnings::print(client, Change::Lock(&target.to_string())).await;
+            output::warnings(&answer.warnings);
         }
         Command::List { as_of } => {
             let consistency = super::as_of(client, &as_of).await?;
@@ -149,7 +148,12 @@ async fn add_everywhere(client: &Client, output: Output, mut request: v1::Create
                 }
             }
             Err(error) => return Err(error),
-            Ok(_) => rows.borrow_mut().push(vec![tenant.to_owned(), request.id.clone()]),
+            Ok(answer) => {
+                output::warnings(
+                    &answer.warnings.iter().map(|it| format!("tenant `{tenant}`: {it}")).collect::<Vec<_>>(),
+                );
+                rows.borrow_mut().push(vec![tenant.to_owned(), request.id.clone()]);
+            }
         }
         Ok(())
     };
@@ -162,11 +166,6 @@ async fn add_everywhere(client: &Client, output: Output, mut request: v1::Create
     if !rows.is_empty() {
         let tenants: Vec<&str> = rows.iter().map(|row| row[0].as_str()).collect();
         coverage::report_lock_in(client, &tenants, &request.target).await;
-        for tenant in tenants {
-            for warning in warnings::find(&client.for_tenant(tenant), Change::Lock(&request.target)).await {
-                output::warnings(&[format!("tenant `{tenant}`: {warning}")]);
-            }
-        }
     }
     failed.finish()?;
     anyhow::ensure!(

@@ -9,10 +9,9 @@ use portcullis_cli::{Global, output};
 use portcullis_client::v1::OffboardedKind;
 use portcullis_client::{Client, Error, v1};
 use portcullis_model::{Object, Relationship};
-use portcullis_schema::{Definition, Member, compile, is_restricting_link};
+use portcullis_schema::{Definition, Member, compile};
 
 use super::all_tenants::{self, SYSTEM};
-use super::pages::all_pages;
 use super::warnings::or_unknown;
 use super::{coverage, write_options};
 use crate::args::Write;
@@ -32,8 +31,8 @@ pub(crate) struct Offboard {
     /// Leave the subject's API keys, tokens and certificates valid, because it stays in other tenants.
     #[arg(long, conflicts_with = "all_tenants")]
     keep_credentials: bool,
-    /// Keep, and list, the links through which a ban, or a later lock on the subject, reaches others, such as `project:apollo#parent@org:acme`.
-    #[arg(long)]
+    /// Keep the links that carry bans and locks while cluster version 13 is active. Later versions always keep them.
+    #[arg(long, hide = true)]
     keep_links: bool,
     #[command(flatten)]
     write: Write,
@@ -44,8 +43,6 @@ pub(crate) struct Offboard {
 struct Ended {
     rows: Vec<Vec<String>>,
     seen: HashSet<Vec<String>>,
-    has_kept: bool,
-    keeps_links: bool,
 }
 
 /// Runs the command. What was ended is printed even if a later step fails.
@@ -55,11 +52,11 @@ pub(crate) async fn run(client: &Client, global: &Global, offboard: Offboard) ->
     let options = Some(write_options(write));
     let request =
         v1::OffboardSubjectRequest { tenant: String::new(), subject, dry_run, keep_credentials, keep_links, options };
-    let ended = RefCell::new(Ended { keeps_links: keep_links, ..Ended::default() });
+    let ended = RefCell::new(Ended::default());
     let result = if all_tenants {
-        everywhere(client, global, request, &ended).await
+        everywhere(client, request, &ended).await
     } else {
-        from_tenant(client, global, &global.tenant, request, &ended).await.map_err(anyhow::Error::new)
+        from_tenant(client, &global.tenant, request, &ended).await.map_err(anyhow::Error::new)
     };
     let mut ended = ended.into_inner();
     if all_tenants {
@@ -75,10 +72,7 @@ pub(crate) async fn run(client: &Client, global: &Global, offboard: Offboard) ->
     }
     output::rows(global.output, &["tenant", "kind", "id"], &ended.rows);
     // Keys belong to no tenant, so they do not show that the right one was given.
-    if result.is_ok()
-        && !ended.has_kept
-        && ended.rows.iter().all(|row| ["deactivation", "tokens", "key"].contains(&row[1].as_str()))
-    {
+    if result.is_ok() && ended.rows.iter().all(|row| ["deactivation", "tokens", "key"].contains(&row[1].as_str())) {
         warn_about_nothing_ended(client, &ended, all_tenants).await;
     }
     if dry_run {
@@ -90,7 +84,6 @@ pub(crate) async fn run(client: &Client, global: &Global, offboard: Offboard) ->
 
 async fn everywhere(
     client: &Client,
-    global: &Global,
     request: v1::OffboardSubjectRequest,
     ended: &RefCell<Ended>,
 ) -> anyhow::Result<()> {
@@ -99,23 +92,20 @@ async fn everywhere(
     let is_fatal = |error: &Error| error.reason() != "SHARD_UNCONFIRMED";
     let offboard = async |tenant: &str| {
         let request = v1::OffboardSubjectRequest { keep_credentials: tenant != SYSTEM, ..request.clone() };
-        from_tenant(client, global, tenant, request, ended).await
+        from_tenant(client, tenant, request, ended).await
     };
     all_tenants::write(client, is_fatal, offboard).await?.finish()
 }
 
 async fn from_tenant(
     client: &Client,
-    global: &Global,
     tenant: &str,
     mut request: v1::OffboardSubjectRequest,
     ended: &RefCell<Ended>,
 ) -> Result<(), Error> {
     tenant.clone_into(&mut request.tenant);
-    let mut has_warned = request.keep_links;
     loop {
         let response = client.offboard_subject(request.clone()).await?;
-        has_warned = has_warned || warn_about_links(client, global, &request, &response).await;
         ended.borrow_mut().add([&response.tenant, "deactivation", &request.subject]);
         for item in &response.items {
             ended.borrow_mut().add([&item.tenant, kind(item), &item.id]);
@@ -129,9 +119,6 @@ async fn from_tenant(
         }
         if response.more && request.dry_run {
             eprintln!("warning: tenant `{}` has more items than are listed", response.tenant);
-        }
-        if !response.more {
-            report_kept(client, &request, &response, ended).await;
         }
         if !response.more || request.dry_run {
             return Ok(());
@@ -213,74 +200,6 @@ async fn access_through(client: &Client, tenant: &str, object: &str) -> Option<S
     None
 }
 
-/// Warns of the deleted links that carried a restriction to others, and returns whether there were any.
-async fn warn_about_links(
-    client: &Client,
-    global: &Global,
-    request: &v1::OffboardSubjectRequest,
-    response: &v1::OffboardSubjectResponse,
-) -> bool {
-    let deleted = response.items.iter().filter(|item| item.kind() == OffboardedKind::Relationship);
-    let mut links: Vec<Relationship> = deleted.filter_map(|item| item.id.parse().ok()).collect();
-    if links.is_empty() {
-        return false;
-    }
-    let mut global = global.clone();
-    global.tenant.clone_from(&response.tenant);
-    let schemas =
-        super::schema::all_stored(&client.for_tenant(&response.tenant), &global).await.unwrap_or_else(|error| {
-            output::warnings(&[format!("cannot tell whether a deleted link carried a ban: {error:#}")]);
-            Vec::new()
-        });
-    links.retain(|link| is_restricting_link(&schemas, link));
-    let Some(example) = links.first() else { return false };
-    let (verb, remedy) = if request.dry_run {
-        ("would be", "pass --keep-links to keep them")
-    } else {
-        (
-            "were",
-            "write them again with the caveats and expirations that `audit show` prints, and pass --keep-links next time",
-        )
-    };
-    output::warnings(&[format!(
-        "links such as `{example}` {verb} deleted in tenant `{}`. Without them, neither a ban through `{}` nor a \
-         later lock on it reaches others, so they may gain or keep access: {remedy}",
-        response.tenant, request.subject
-    )]);
-    true
-}
-
-/// The response cannot name the relationships that were kept. The offboarding has succeeded, so a failed read only warns.
-async fn report_kept(
-    client: &Client,
-    request: &v1::OffboardSubjectRequest,
-    response: &v1::OffboardSubjectResponse,
-    ended: &RefCell<Ended>,
-) {
-    let filter = Some(v1::RelationshipFilter { subject: request.subject.clone(), ..Default::default() });
-    let read =
-        v1::ReadRelationshipsRequest { tenant: request.tenant.clone(), filter, page_size: 1_000, ..Default::default() };
-    let mut kept: Vec<String> =
-        or_unknown(all_pages!(client.read_relationships(read).relationships), "relationships were kept");
-    // A dry run has left the relationships that it lists. Those lack their caveats.
-    let listed: HashSet<&str> = response.items.iter().map(|item| item.id.as_str()).collect();
-    kept.retain(|stored| stored.split('[').next().is_some_and(|plain| !listed.contains(plain)));
-    let Some(example) = kept.first() else { return };
-    let mut ended = ended.borrow_mut();
-    ended.has_kept = true;
-    if ended.keeps_links {
-        for link in &kept {
-            ended.add([&response.tenant, "kept", link]);
-        }
-    } else {
-        eprintln!(
-            "warning: relationships such as `{example}` remain in tenant `{}`, because a lock applies through them. Offboarding \
-             does not close what the subject contains: delete those objects before you remove the lock",
-            response.tenant
-        );
-    }
-}
-
 impl Ended {
     fn add(&mut self, row: [&str; 3]) {
         let row = row.map(str::to_owned).to_vec();
@@ -295,6 +214,7 @@ fn kind(item: &v1::OffboardedItem) -> &'static str {
         OffboardedKind::Grant if item.tenant == SYSTEM => "right",
         OffboardedKind::Grant => "grant",
         OffboardedKind::Relationship => "relationship",
+        OffboardedKind::Kept => "kept",
         OffboardedKind::Request => "request",
         OffboardedKind::Approval => "approval",
         OffboardedKind::ApiKey => "key",

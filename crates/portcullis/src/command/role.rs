@@ -7,7 +7,6 @@ use portcullis_model::{PermissionPattern, RoleId};
 use portcullis_wire::FieldMask;
 
 use super::pages::all_pages;
-use super::warnings::{self, Change};
 use super::write_options;
 use crate::args::{AsOf, RoleContents, Write};
 
@@ -111,9 +110,9 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let (permissions, inherits) = texts(&contents);
             let request =
                 v1::CreateRoleRequest { tenant, id: id.to_string(), permissions, inherits, elevated_only, options };
-            let role = client.create_role(request).await?.role.unwrap_or_default();
-            print(output, &role);
-            warnings::print(client, Change::Role(&role)).await;
+            let answer = client.create_role(request).await?;
+            print(output, &answer.role.unwrap_or_default());
+            output::warnings(&answer.warnings);
         }
         Command::Get { id, as_of } => {
             let consistency = super::as_of(client, &as_of).await?;
@@ -157,7 +156,6 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
 async fn edit(client: &Client, output: Output, request: v1::EditRoleRequest) -> anyhow::Result<()> {
     let answer = client.edit_role(request).await?;
     output::one(output, &answer, |answer| changed(answer.role.as_ref(), answer.dormant_grants));
-    warnings::print(client, Change::Role(&answer.role.unwrap_or_default())).await;
     output::warnings(&answer.warnings);
     Ok(())
 }

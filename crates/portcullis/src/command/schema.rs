@@ -11,7 +11,7 @@ use portcullis_schema::{Header, Schema, compile, diff, headers, print};
 use serde_json::json;
 
 use super::schema_file::Source;
-use super::warnings::{self, Strictness};
+use super::warnings::Strictness;
 use super::{revision, validation_file, write_options};
 use crate::args::{AsOf, Write};
 
@@ -69,9 +69,13 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
     match command {
         Command::Write { file, strictness, write } => {
             let schema = sendable(&file)?;
-            examine(client, &file, &schema, strictness).await?;
+            warn_if_empty(&file, &schema);
+            if strictness.is_strict() {
+                check(client, &schema, strictness).await?;
+            }
             let request = v1::WriteSchemaRequest { tenant: String::new(), schema, options: Some(write_options(write)) };
             let answer = client.write_schema(request).await?;
+            output::warnings(&answer.warnings);
             output::one(output, &answer, |answer| {
                 format!("written at revision {}", revision(answer.position.as_ref()))
             });
@@ -115,9 +119,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         }
         Command::Check { file, strictness } => {
             let schema = sendable(&file)?;
-            let request = v1::ValidateSchemaRequest { tenant: String::new(), schema: schema.clone(), item: None };
-            let answer = client.validate_schema(request).await?;
-            examine(client, &file, &schema, strictness).await?;
+            warn_if_empty(&file, &schema);
+            let answer = check(client, &schema, strictness).await?;
             output::one(output, &answer, |_| "the schema can be written".to_owned());
         }
         Command::Fmt { .. } => unreachable!("INVARIANT: it needs no client"),
@@ -125,13 +128,19 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
     Ok(())
 }
 
-/// Prints the warnings about a schema. The server names the problems of one that does not compile.
-async fn examine(client: &Client, file: &Path, text: &str, strictness: Strictness) -> anyhow::Result<()> {
-    let Ok(schema) = compile(text) else { return Ok(()) };
-    if schema.definitions().next().is_none() {
+/// The server names the problems of a schema that does not compile.
+fn warn_if_empty(file: &Path, text: &str) {
+    if compile(text).is_ok_and(|schema| schema.definitions().next().is_none()) {
         output::warnings(&[format!("`{}` defines no type, and replaces the whole schema", file.display())]);
     }
-    warnings::examine_schema(client, &schema, strictness).await
+}
+
+/// Prints the warnings of a dry run, and fails if they must stop the write.
+async fn check(client: &Client, schema: &str, strictness: Strictness) -> anyhow::Result<v1::ValidateSchemaResponse> {
+    let request = v1::ValidateSchemaRequest { tenant: String::new(), schema: schema.to_owned(), item: None };
+    let answer = client.validate_schema(request).await?;
+    output::warnings(&answer.warnings);
+    strictness.check().map(|()| answer)
 }
 
 /// Returns the text of the tenant's schema, if it has one.

@@ -70,7 +70,7 @@ pub(super) async fn run(client: &Client, global: &Global, flags: Flags) -> anyho
     print_plan(global.output, &history, &access, dry_run);
     let is_incomplete = history.warn_of_additions();
     if !allow_partial {
-        history.check_left_out(client, global, &access).await.context(UNCHANGED)?;
+        history.check_left_out(client, &access).await.context(UNCHANGED)?;
     }
     if !(dry_run || yes || planned.is_empty()) {
         confirm()?;

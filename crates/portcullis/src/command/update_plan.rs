@@ -179,10 +179,11 @@ async fn split_by_locks(
     .await?
 }
 
-/// Returns whether an update is a deletion from a relation that no permission subtracts.
+/// Returns whether an update is a deletion from a relation that no permission subtracts, and that leads no role's holder to a ban.
 pub(super) fn lifts_no_ban(schemas: &[Schema], update: &Update) -> bool {
     let Update::Delete(link) = update else { return false };
-    !schemas.iter().any(|schema| schema.takes_away(&link.resource.object_type, link.relation.as_str()))
+    let (of, name) = (&link.resource.object_type, link.relation.as_str());
+    !schemas.iter().any(|schema| schema.takes_away(of, name) || schema.links_holders_to_bans(of, name))
 }
 
 pub(super) fn select(updates: &[Update], positions: &[usize]) -> Vec<Update> {

@@ -12,7 +12,6 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use portcullis_cli::{Output, output};
-use portcullis_client::v1;
 use portcullis_eval::memory::{Fact, Memory};
 use portcullis_eval::{Budget, EvaluationContext, Query, check, explain};
 use portcullis_machine::command::check_storable;
@@ -20,7 +19,6 @@ use portcullis_model::{
     Clock, Context, Object, PermissionName, RelationName, Relationship, Subject, Timestamp, Tuple, TypeName,
 };
 use portcullis_schema::{Schema, compile, lint};
-use portcullis_service::warnings::{Read, Relationships};
 
 use super::configuration::Configuration;
 use super::configuration::load::Loader;
@@ -30,7 +28,7 @@ use super::warnings::{Strictness, print_once};
 use expansion::Expander;
 
 /// Validates files, and prints each difference from their expectations. An invalid file does not stop the others.
-pub(crate) async fn run(
+pub(crate) fn run(
     output: Output,
     arguments: &[PathBuf],
     strictness: Strictness,
@@ -43,7 +41,7 @@ pub(crate) async fn run(
         let root = argument.to_str().and_then(|url| url.strip_prefix("file://")).map_or(argument.as_path(), Path::new);
         for path in folder::expand(root)? {
             let name = if path == root { argument } else { &path }.display().to_string();
-            match validate(&path, now).await {
+            match validate(&path, now) {
                 Ok(mut found) => {
                     found.warnings.retain(|warning| warned.insert(warning.clone()));
                     found.print(output, &name);
@@ -98,7 +96,7 @@ impl Found {
     }
 }
 
-async fn validate(path: &Path, now: Timestamp) -> anyhow::Result<Found> {
+fn validate(path: &Path, now: Timestamp) -> anyhow::Result<Found> {
     let (configuration, file) = read(path)?;
     let now = file.now.as_ref().map_or(now, |now| now.0);
     let schema = configuration.schema.as_deref().map(compile).transpose().map_err(|problems| anyhow!("{problems}"))?;
@@ -125,7 +123,7 @@ async fn validate(path: &Path, now: Timestamp) -> anyhow::Result<Found> {
     for fact in grants::facts(&configuration, &file, now)? {
         dataset.memory.put(&fact);
     }
-    let mut found = Found { warnings: dataset.warnings(&configuration, &file).await?, ..Found::default() };
+    let mut found = Found { warnings: dataset.warnings(&configuration, &file), ..Found::default() };
     let assertions = file.assertions.unwrap_or_default();
     for (expected, asserted) in [
         (Verdict::Allow, assertions.allowed),
@@ -315,30 +313,15 @@ impl Dataset {
         EvaluationContext { clock: Some(Clock { reading: self.now, error_ms: 0 }), context }
     }
 
-    async fn warnings(&self, configuration: &Configuration, file: &ValidationFile) -> anyhow::Result<Vec<String>> {
-        let Some(schema) = &self.schema else { return Ok(Vec::new()) };
+    fn warnings(&self, configuration: &Configuration, file: &ValidationFile) -> Vec<String> {
+        let Some(schema) = &self.schema else { return Vec::new() };
         let mut warnings = configuration.warnings(schema, None);
         for grant in &file.grants {
             warnings.add_grant(grant.value.role.0.as_str(), &grant.value.scope.0);
         }
         for target in &file.locks {
-            warnings.add_lock(self, &target.value.0).await.map_err(anyhow::Error::msg)?;
+            warnings.add_lock(&target.value.0);
         }
-        Ok(warnings.finish())
-    }
-}
-
-impl Relationships for Dataset {
-    /// Returns all matches as one page.
-    fn relationships(&self, request: v1::ReadRelationshipsRequest) -> Read<'_, v1::ReadRelationshipsResponse> {
-        Box::pin(async move {
-            let filter =
-                portcullis_wire::relationship_filter(request.filter.as_ref()).map_err(|error| error.to_string())?;
-            let matches = self.tuples.iter().filter(|tuple| filter.matches(&tuple.relationship));
-            Ok(v1::ReadRelationshipsResponse {
-                relationships: matches.map(ToString::to_string).collect(),
-                ..Default::default()
-            })
-        })
+        warnings.finish()
     }
 }

@@ -12,26 +12,36 @@ use portcullis_cli::output;
 use portcullis_client::{Client, Kind, v1};
 use portcullis_schema::{Schema, compile};
 pub(super) use portcullis_service::warnings::{Change, Granted, SEARCH_FAILED, Warnings};
-use portcullis_service::warnings::{Read, Relationships, Tenant};
+use portcullis_service::warnings::{Read, Tenant};
 
 /// How long a command waits for the stored schema, which it needs only for warnings.
 const SCHEMA_TIMEOUT: Duration = Duration::from_secs(2);
 
+static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
 /// A tenant in a cluster.
 pub(super) struct Remote<'a>(pub(super) &'a Client);
 
+/// Prints the warnings about a change that no single call writes.
 pub(super) async fn print(client: &Client, change: Change<'_>) {
-    print_once(&find(client, change).await);
+    if let Ok(Some(schema)) = readable_schema(client).await {
+        print_once(&Warnings::new(&schema).about(&Remote(client), change).await);
+    }
 }
 
 /// Prints warnings that fail no command. With many tenants, each would repeat them.
 pub(super) fn print_once(warnings: &[String]) {
-    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     let mut printed = PRINTED.lock().unwrap_or_else(PoisonError::into_inner);
     for warning in warnings.iter().filter(|warning| printed.insert((*warning).clone())) {
         // The command goes on if nobody reads its warnings.
         writeln!(io::stderr(), "warning: {}", output::block(warning)).ok();
     }
+}
+
+/// Prints warnings that count for `--fail-on-warn`. [`print_once`] does not repeat them.
+pub(super) fn print_counted(warnings: &[String]) {
+    output::warnings(warnings);
+    PRINTED.lock().unwrap_or_else(PoisonError::into_inner).extend(warnings.iter().cloned());
 }
 
 /// The option of the commands that change or test a model.
@@ -57,25 +67,6 @@ impl Strictness {
     }
 }
 
-/// Returns the warnings about a change under the stored schema.
-pub(super) async fn find(client: &Client, change: Change<'_>) -> Vec<String> {
-    let Ok(Some(schema)) = readable_schema(client).await else { return Vec::new() };
-    Warnings::new(&schema).about(&Remote(client), change).await
-}
-
-/// Prints the warnings about a schema that is to replace the stored one, and fails if they must stop the write.
-pub(super) async fn examine_schema(client: &Client, new: &Schema, strictness: Strictness) -> anyhow::Result<()> {
-    let warnings = Warnings::new(new);
-    match readable_schema(client).await {
-        Ok(old) => output::warnings(&warnings.about(&Remote(client), Change::Schema(old.as_ref())).await),
-        Err(why) => {
-            let unknown = strictness.fail_on_warn.then(|| format!("cannot compare the schema with the tenant: {why}"));
-            output::warnings(&warnings.finish().into_iter().chain(unknown).collect::<Vec<_>>());
-        }
-    }
-    strictness.check()
-}
-
 async fn readable_schema(client: &Client) -> anyhow::Result<Option<Schema>> {
     let stored = async {
         // A refused call would be recorded against the caller.
@@ -95,12 +86,6 @@ pub(super) fn or_unknown<T: Default>(read: Result<T, portcullis_client::Error>, 
         }
         T::default()
     })
-}
-
-impl Relationships for Remote<'_> {
-    fn relationships(&self, request: v1::ReadRelationshipsRequest) -> Read<'_, v1::ReadRelationshipsResponse> {
-        Box::pin(self.0.read_relationships(request).map_err(|error| error.to_string()))
-    }
 }
 
 impl Tenant for Remote<'_> {

@@ -94,7 +94,8 @@ impl Session<'_> {
                 page => page?,
             };
             for text in page.relationships {
-                stored.insert(text.parse::<Tuple>()?.relationship);
+                let Tuple { relationship, qualifier } = text.parse()?;
+                stored.extend((!qualifier.is_kept()).then_some(relationship));
             }
             if page.next_page_token.is_empty() {
                 return Ok(stored);

@@ -261,6 +261,7 @@ impl Session<'_> {
                     if actor.verified != "internal" =>
                 {
                     let Tuple { relationship, qualifier } = text.parse::<Tuple>()?;
+                    let is_removed = is_removed || qualifier.is_kept();
                     if self.relations.impact(&relationship).is_none() {
                         continue;
                     }

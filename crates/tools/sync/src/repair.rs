@@ -129,8 +129,10 @@ impl Synchronizer {
             let request = v1::ExportRelationshipsRequest { filter: Some(filter), ..Default::default() };
             let mut pages = self.client.export_relationships(request).await?;
             while let Some(page) = pages.try_next().await? {
-                let rows =
-                    page.relationships.iter().map(|text| values(id, text)).collect::<anyhow::Result<Vec<_>>>()?;
+                let tuples = page.relationships.iter().map(|text| text.parse()).collect::<Result<Vec<Tuple>, _>>()?;
+                // What an offboarding kept counts as absent, so it is never deleted as drift.
+                let rows: Vec<_> =
+                    tuples.into_iter().filter(|it| !it.qualifier.is_kept()).map(|it| values(id, it)).collect();
                 if !rows.is_empty() {
                     database.execute(&format!("INSERT INTO portcullis.compared VALUES {}", rows.join(","))).await?;
                 }
@@ -140,8 +142,7 @@ impl Synchronizer {
     }
 }
 
-fn values(id: &str, tuple: &str) -> anyhow::Result<String> {
-    let Tuple { relationship, qualifier } = tuple.parse()?;
+fn values(id: &str, Tuple { relationship, qualifier }: Tuple) -> String {
     let caveat = qualifier.caveat.as_ref();
     let context = caveat.map(|caveat| &caveat.context).filter(|context| !context.is_empty());
     let columns = [
@@ -153,5 +154,5 @@ fn values(id: &str, tuple: &str) -> anyhow::Result<String> {
         context.map(ToString::to_string).map(|json| if json.contains("\\u0000") { "null".to_owned() } else { json }),
         qualifier.expires.map(|expires| expires.0.to_string()),
     ];
-    Ok(format!("({id},{})", columns.map(|column| nullable(column.as_deref())).join(",")))
+    format!("({id},{})", columns.map(|column| nullable(column.as_deref())).join(","))
 }

@@ -153,10 +153,12 @@ async fn a_deactivated_or_locked_user_has_no_access_under_any_model() -> anyhow:
     change("lock|remove|stolen").await;
     sample.assert_intact().await?;
 
-    // Offboarding also deletes the tuples that the newest model ignores.
+    // Offboarding also ends the tuples that the newest model ignores, and keeps those that ban.
     change("offboard|user:eve").await;
     change("offboard|user:bob").await;
-    assert!(store.tuples().await?.iter().all(|tuple| !tuple.contains("user:eve") && !tuple.contains("user:bob")));
+    let mut left = store.tuples().await?;
+    left.retain(|tuple| tuple.contains("user:eve") || tuple.contains("user:bob"));
+    assert_eq!(left, ["doc:a#banned@user:eve[]"]);
     cluster.finish()
 }
 

@@ -148,7 +148,7 @@ async fn what_leaves_a_restored_lock_is_reported() -> anyhow::Result<()> {
     ];
     let (_cluster, restore) = stopped_after(folder.path(), &before, &later, 0).await?;
     let stdout = offline(&restore).await?.stdout;
-    assert!(stdout.contains("leaves doc:plan outside the restored lock hold"), "{stdout}");
+    assert!(stdout.contains("kept doc:plan#parent@folder:held") && !stdout.contains("leaves doc:plan"), "{stdout}");
     assert!(stdout.contains("leaves user:eve outside the restored lock ban"), "{stdout}");
     assert!(!stdout.contains("leaves doc:memo"), "{stdout}");
     Ok(())

@@ -62,8 +62,8 @@ fn render(scraped: &str, code: &str, help: &str) -> anyhow::Result<String> {
         help.lines().rev().chain(served).filter_map(|line| line.split_once(' ')).collect();
     let is_name = |word: &&str| {
         word.strip_prefix("portcullis_").is_some_and(|rest| {
-            // `portcullis_parent` is a name in schemas, and the others in metadata.
-            !["", "parent", "agent_user", "only_if"].contains(&rest)
+            // `portcullis_parent` and `portcullis_kept` are names in models, and the others in metadata.
+            !["", "parent", "kept", "agent_user", "only_if"].contains(&rest)
                 && rest.bytes().all(|byte| matches!(byte, b'_' | b'a'..=b'z' | b'0'..=b'9'))
         })
     };

@@ -55,7 +55,15 @@ pub(super) async fn tree(
     for ((users, filter), stored) in users.values_mut().zip(&filters).zip(stored) {
         let all = stored.into_iter().chain(contextual.tuples().filter(|given| filter.matches(&given.relationship)));
         let allowed = all.filter(|one: &Tuple| check_tuple(&model.schema, one).is_ok());
-        users.extend(allowed.map(|one| tuple::user_text(&one.relationship.subject)));
+        // What an offboarding kept counts only as a ban.
+        let is_ban = filter.relation.as_ref().is_some_and(|name| {
+            model.schema.subtracted_directly().contains(&(object.object_type.clone(), name.clone()))
+        });
+        users.extend(
+            allowed
+                .filter(|one| is_ban || !one.qualifier.is_kept())
+                .map(|one| tuple::user_text(&one.relationship.subject)),
+        );
     }
     Ok(Under(
         model.id,

@@ -125,7 +125,7 @@ async fn summary(
     let old = compile(&stored.schema)
         .await?
         .map_err(|problems| Error::without_reason(Code::Internal, problems.to_string()))?;
-    let found = warnings::under(cx, new, Change::Schema(Some(&old))).await;
+    let found = warnings::preview(cx, Some(new), Change::Schema(Some(&old))).await;
     let warnings = warnings::notices(&found);
     if stored.version > 0 && old == *new {
         let unchanged = ui::notice(Tone::Info, &html! { "Nothing would change." });

@@ -76,7 +76,7 @@ pub(crate) async fn erase(
     }
     let step = call.node.history().erase(&subjects, erasing, message.forget_not_before, call.deadline).await;
     let step = step.map(|step| if pass == Pass::Rename { step.unfinished() } else { step });
-    let ErasureStep { reactivations, commands, next } = step.map_err(|problem| match &problem {
+    let ErasureStep { deletions, reactivations, commands, next } = step.map_err(|problem| match &problem {
         ErasureError::InUse(..) => reason::SUBJECT_IN_USE.error(problem.to_string()),
         ErasureError::View(problem) => call.record_failure(error::view(problem)),
     })?;
@@ -90,8 +90,15 @@ pub(crate) async fn erase(
         };
         return Ok(v1::EraseSubjectsResponse { next_cursor, ..Default::default() });
     }
+    // The records of these writes name the subject, and a later scan erases them.
+    let failure = |problem| call.record_failure(error::write(&problem));
+    for (tenant, deletion) in deletions {
+        let request = call.write_request(tenant, None, deletion).await?;
+        ErasureStep::may_go_on(call.execute(request).await).map_err(failure)?;
+    }
     for (tenant, subject) in reactivations {
-        reactivate(call, tenant, subject).await?;
+        let request = call.write_request(tenant, None, ReactivateSubject { subject }).await?;
+        ErasureStep::may_go_on(call.execute(request).await).map_err(failure)?;
     }
     let is_last = next.is_none();
     let next_cursor = match (stage, next) {
@@ -126,17 +133,6 @@ pub(crate) async fn erase(
         call.node.history().await_members(revision, now + call.deadline.saturating_duration_since(now) / 2).await;
     }
     Ok(answer)
-}
-
-/// Lifts the subject's deactivation. The record of this write names the subject, and a later scan erases it.
-async fn reactivate(call: &CallContext, tenant: TenantId, subject: Object) -> Result<(), Error> {
-    let request = call.write_request(tenant, None, ReactivateSubject { subject }).await?;
-    match call.execute(request).await {
-        Err(problem) if !ErasureStep::may_skip_reactivation(&problem) => {
-            Err(call.record_failure(error::write(&problem)))
-        }
-        Ok(_) | Err(_) => Ok(()),
-    }
 }
 
 fn refuse_unsupported(options: &v1::WriteOptions) -> Result<(), Error> {

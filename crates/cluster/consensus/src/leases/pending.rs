@@ -235,7 +235,7 @@ impl Pending {
             Content::Unknown | Content::Folded(_) => None,
             Content::Command(bytes) => {
                 let envelope = envelope(bytes)?;
-                Some(envelope.command.write_set(&envelope.tenant))
+                (!envelope.command.may_change_rules()).then(|| envelope.command.write_set(&envelope.tenant))
             }
         }
     }

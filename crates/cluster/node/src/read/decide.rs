@@ -106,8 +106,10 @@ impl<'a> ReadContext<'a> {
 
     /// Returns whether a subject is deactivated in the tenant of this context. Unlike a check, this does not depend on pending
     /// schemas or grants.
-    pub(crate) fn deactivated(&self, tenant: &TenantId, subject: &Object) -> Bounds {
-        let stored = self.state.resident.tenant(tenant).map_or(Bounds::NO, |index| index.deactivated(subject));
+    pub(crate) fn deactivated(&self, node: &Node, tenant: &TenantId, subject: &Object) -> Bounds {
+        let index = self.state.resident.tenant(tenant).filter(|index| index.has_locks());
+        let stored =
+            index.map_or(Bounds::NO, |index| portcullis_eval::deactivated(&**index, subject, Some(self.now(node))));
         match &self.pending_overlay {
             Some(pending_overlay) if pending_overlay.is_everything() => Bounds::MAYBE,
             Some(pending_overlay) => {
@@ -127,10 +129,10 @@ impl<'a> ReadContext<'a> {
     }
 
     /// Returns whether a lock or a deactivation, stored or pending, may name the object itself.
-    pub(crate) fn may_restrict_by_name(&self, tenant: &TenantId, object: &Object) -> bool {
+    pub(crate) fn may_restrict_by_name(&self, node: &Node, tenant: &TenantId, object: &Object) -> bool {
         let empty = TenantOverlay::default();
         let overlay = self.pending_overlay.as_ref().and_then(|pending| pending.in_tenant()).unwrap_or(&empty);
-        self.deactivated(tenant, object).upper
+        self.deactivated(node, tenant, object).upper
             || self.state.tenant(tenant).is_none_or(|stored| overlay.may_lock_by_name(stored.index(), object))
     }
 

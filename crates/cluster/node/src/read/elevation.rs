@@ -283,7 +283,9 @@ impl Reads<'_> {
         let present = self.node.group.reader_of(tenant).present().map_err(|error| ViewError::failed(&error))?;
         let is_deactivated = match who {
             Subject::Object(who) => {
-                present.deactivation(tenant, who).map_err(|error| ViewError::failed(&error))?.is_some()
+                let external = present.external(tenant, who).map_err(|error| ViewError::failed(&error))?;
+                external.is_some_and(|it| self.node.wall().latest() >= it.until)
+                    || present.deactivation(tenant, who).map_err(|error| ViewError::failed(&error))?.is_some()
             }
             Subject::Userset { .. } | Subject::Wildcard(_) => false,
         };

@@ -162,7 +162,11 @@ impl Search<'_> {
         let query = Query { subject: self.subject, permission: &permission.name, resource: &resource };
         let why = over!(self.unlocked, None, |snapshot| eval::explain_all(snapshot, query, now, budget))?;
         let pair = (self.subject, &resource);
-        let locked = over!(self.actual, None, |snapshot| eval::locked(snapshot, pair, now, budget))?;
+        let mut locked = over!(self.actual, None, |snapshot| eval::locked(snapshot, pair, now, budget))?;
+        // A lock on an object on the way stops the access too.
+        let bounds = over!(self.actual, None, |snapshot| eval::check(snapshot, query, now, budget))?.bounds;
+        locked.lower |= why.outcome.bounds.upper && !bounds.upper;
+        locked.upper |= bounds != why.outcome.bounds;
         let mut missing = why.outcome.missing;
         let mut locks = Vec::new();
         if locked.upper {

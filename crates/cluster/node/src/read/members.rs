@@ -136,8 +136,10 @@ impl Search<'_> {
             Subject::Wildcard(object_type) => Object { object_type: object_type.clone(), key: unnamed() },
             Subject::Userset { .. } => return Ok(Standing::Outside),
         };
-        let by_check = || Ok(eval::is_member(snapshot, candidate, set, self.now, self.budget)?);
-        if !(self.by_elevation)(&who, set).unwrap_or_else(by_check)? {
+        let by_check = || eval::is_member(snapshot, candidate, set, self.now, self.budget);
+        let by_elevation = (self.by_elevation)(&who, set).transpose()?;
+        // Only a check knows that nothing flows through a locked object.
+        if by_elevation == Some(false) || ((by_elevation.is_none() || snapshot.has_locks()) && !by_check()?) {
             return Ok(Standing::Outside);
         }
         let locked = eval::subject_locked(snapshot, &who, self.now, self.budget)?;

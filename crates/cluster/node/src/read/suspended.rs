@@ -36,7 +36,8 @@ impl Checks<'_> {
         // Fast path: most tenants have no locks.
         if active.is_empty()
             || (self.node.reads().locks(source, tenant, None, 1)?.found.items.is_empty()
-                && self.node.reads().deactivations(source, tenant, None, 1)?.found.items.is_empty())
+                && self.node.reads().deactivations(source, tenant, None, 1)?.found.items.is_empty()
+                && self.node.reads().externals(source, tenant, None, 1)?.found.items.is_empty())
         {
             return Ok(BTreeMap::new());
         }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use portcullis_machine::Change;
-use portcullis_machine::command::EraseSubject;
-use portcullis_model::{Object, Revision, TenantId};
+use portcullis_machine::command::{EraseSubject, Update, WriteRelationships};
+use portcullis_model::{Object, Revision, TenantId, limit};
 use portcullis_storage::codec;
 use portcullis_storage::state::{ErasureCount, ErasureSubscription, InUse, SubjectRows, UnfinishedErasure};
 use serde::{Deserialize, Serialize};
@@ -42,8 +42,10 @@ pub struct Erasing {
 }
 
 /// The writes of one step of an erasure, in order.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ErasureStep {
+    /// The deletions of the relationships that an offboarding kept.
+    pub deletions: Vec<(TenantId, WriteRelationships)>,
     /// The deactivations to lift, because they contain a name.
     pub reactivations: Vec<(TenantId, Object)>,
     /// At most one for each subject.
@@ -88,16 +90,23 @@ impl Erasing {
         let is_over = after.is_none();
         if !self.erases {
             let next = Some(Self { erases: is_over, has_found: false, after });
-            return ErasureStep { reactivations: Vec::new(), commands: Vec::new(), next };
+            return ErasureStep { next, ..ErasureStep::default() };
         }
         let has_rows = self.has_found || found.iter().any(|found| !found.rows.is_empty());
-        let has_found = has_rows || found.iter().any(|found| !found.deactivated_in.is_empty());
+        let has_found =
+            has_rows || found.iter().any(|found| !found.deactivated_in.is_empty() || !found.kept.is_empty());
         let last = is_over && !has_found;
         let next = (!last).then_some(Self { erases: true, has_found: has_found && !is_over, after });
-        let mut step = ErasureStep { reactivations: Vec::new(), commands: Vec::new(), next };
-        for (subject, SubjectRows { rows, deactivated_in, .. }) in subjects.iter().zip(found) {
-            // Lifting a deactivation gives access, so it waits until the other rows are erased.
+        let mut step = ErasureStep { next, ..ErasureStep::default() };
+        for (subject, SubjectRows { rows, deactivated_in, kept, .. }) in subjects.iter().zip(found) {
+            // Lifting a ban or a deactivation gives access, so it waits until the other rows are erased.
             if !has_rows {
+                for of_tenant in
+                    kept.chunk_by(|one, other| one.0 == other.0).flat_map(|it| it.chunks(limit::UPDATES_MAX))
+                {
+                    let updates = of_tenant.iter().map(|(_, it)| Update::Delete(it.clone())).collect();
+                    step.deletions.push((of_tenant[0].0.clone(), WriteRelationships { updates }));
+                }
                 step.reactivations.extend(deactivated_in.into_iter().map(|tenant| (tenant, subject.clone())));
             }
             if last || !rows.is_empty() {

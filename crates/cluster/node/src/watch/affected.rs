@@ -46,7 +46,9 @@ impl Affected {
                 Subject::Userset { .. } | Subject::Wildcard(_) => links.push((grant.scope.clone(), None)),
             },
             Item::Lock(_, target, _) => self.add_lock(target.as_subject(), links),
-            Item::Deactivation(subject, _) | Item::Risk(subject, _) => self.add_subject(subject),
+            Item::Deactivation(subject, _) | Item::Contract(subject) | Item::Risk(subject, _) => {
+                self.add_subject(subject);
+            }
             Item::Role(..) | Item::Schema(_) | Item::Import(_) | Item::TenantDeleted | Item::Moved => {
                 self.is_all = true;
             }
@@ -95,9 +97,12 @@ impl Watches<'_> {
             .resident
             .tenant(tenant)
             .is_some_and(|index| index.has_locks() && index.schemas().nth(2).is_some());
-        for (_, item) in effects.filter_map(Effect::item).filter(|(of, _)| *of == tenant) {
-            affected.is_all |= is_opaque;
-            affected.add(item, schema.as_ref(), &mut links);
+        for effect in effects {
+            affected.is_all |= effect.changes_rules();
+            if let Some((_, item)) = effect.item().filter(|(of, _)| *of == tenant) {
+                affected.is_all |= is_opaque;
+                affected.add(item, schema.as_ref(), &mut links);
+            }
         }
         if !links.is_empty() && !affected.is_all {
             let source = self.node.reads().source(Freshness::MinimizeLatency, Instant::now()).await.ok();

@@ -131,9 +131,9 @@ async fn run(node: Arc<Node>) {
         let upto = node.visible();
         let concerned = concerned_until(&node, upto).await;
         let woken = match concerned {
-            Ok(tenants) => notifier.notify(|tenant| tenants.contains(tenant)),
+            Ok(Some(tenants)) => notifier.notify(|tenant| tenants.contains(tenant)),
             // Wake every watcher, so that each reads for itself.
-            Err(_) => notifier.notify(|_| true),
+            Ok(None) | Err(_) => notifier.notify(|_| true),
         };
         notifier.quiet.store(upto.0, Ordering::Release);
         let pause = PAUSE_PER_WOKEN * u32::try_from(woken).unwrap_or(u32::MAX);
@@ -143,20 +143,23 @@ async fn run(node: Arc<Node>) {
     }
 }
 
-/// Returns the tenants affected by the changes that have not been notified yet.
-async fn concerned_until(node: &Node, upto: Revision) -> Result<BTreeSet<TenantId>, ViewError> {
+/// Returns the tenants affected by the changes that have not been notified yet, or `None` if all are.
+async fn concerned_until(node: &Node, upto: Revision) -> Result<Option<BTreeSet<TenantId>>, ViewError> {
     let mut at = node.watchers.notifier.quiet();
     let mut tenants = BTreeSet::new();
     while at < upto {
         let batch = node.watchers.tail.read(&node.reader, at, upto).await?;
         for effect in batch.changes.iter().flat_map(|change| &change.effects) {
+            if effect.changes_rules() {
+                return Ok(None);
+            }
             if let Some(tenant) = concerned(effect).filter(|tenant| !tenants.contains(*tenant)) {
                 tenants.insert(tenant.clone());
             }
         }
         at = batch.reached;
     }
-    Ok(tenants)
+    Ok(Some(tenants))
 }
 
 impl WatchNotifier {

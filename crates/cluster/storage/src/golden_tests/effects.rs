@@ -249,6 +249,9 @@ fn outcome_after(previous: Option<&Outcome>) -> Option<Outcome> {
         Some(Outcome::Deactivation(_)) => Outcome::Offboarded(Box::new(offboarded())),
         Some(Outcome::Offboarded(_)) => Outcome::Imported { records: 300, added: 7 },
         Some(Outcome::Imported { .. }) => Outcome::DeletedObject { deleted: 300, revoked: 7 },
-        Some(Outcome::DeletedObject { .. }) => return None,
+        Some(Outcome::DeletedObject { .. }) => {
+            Outcome::OffboardedKeeping { kept: offboarded().relationships, ended: Box::new(offboarded()) }
+        }
+        Some(Outcome::OffboardedKeeping { .. }) => return None,
     })
 }

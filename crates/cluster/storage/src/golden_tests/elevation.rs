@@ -343,7 +343,7 @@ fn edit_role() -> Elevation {
     }))
 }
 
-pub(super) fn external() -> External {
+pub(crate) fn external() -> External {
     External {
         subject: "user:x".parse().unwrap(),
         sponsor: "user:a".parse().unwrap(),

@@ -4,6 +4,7 @@ mod bulk;
 mod latent;
 mod models;
 mod release;
+mod restrictions;
 mod routes;
 mod scan;
 mod sets;
@@ -20,7 +21,7 @@ use portcullis_model::{
     Grant, GrantId, GrantState, Lock, LockId, Object, PermissionName, Qualifier, Relationship, Risk, RiskScore, Role,
     RoleId, RouteTable, Subject, Timestamp, Tuple, TypeName,
 };
-use portcullis_schema::{Schema, may_extend_lock};
+use portcullis_schema::Schema;
 
 use self::sets::{count, insert, items, remove};
 use super::Map;
@@ -78,6 +79,10 @@ pub struct TenantIndex {
     roles: Roles,
     routes: Arc<RouteTable>,
     pub(crate) strict: StrictRoles,
+    /// The end of each external subject's contract.
+    pub(crate) contracts: Map<Object, Timestamp>,
+    /// A copy of [`Resident::has_old_rules`](super::Resident).
+    pub(super) has_old_rules: bool,
     /// Whether the tenant's import is incomplete, so that nothing may be evaluated on it.
     pub(crate) is_importing: bool,
     relationships: u64,
@@ -98,7 +103,7 @@ impl TenantIndex {
     /// Estimates the tenant's memory use in bytes, as the size of its contents plus estimated overhead.
     pub fn bytes_estimate(&self) -> u64 {
         let few = self.locks.len() as u64 * LOCK_BYTES
-            + self.risks.len() as u64 * RISK_BYTES
+            + (self.risks.len() + self.contracts.len()) as u64 * RISK_BYTES
             + self.deactivations.bytes_estimate()
             + self.models.as_ref().map_or(0, |models| models.bytes);
         self.relationship_bytes() + few + self.roles.len() as u64 * ROLE_BYTES + self.grants() * GRANT_BYTES
@@ -144,6 +149,8 @@ impl TenantIndex {
             strict: self.strict.clone(),
             is_importing: self.is_importing,
             risks: self.risks.clone(),
+            contracts: self.contracts.clone(),
+            has_old_rules: self.has_old_rules,
             deactivations: self.deactivations.clone(),
             spilled: true,
             usage: self.usage,
@@ -203,16 +210,6 @@ impl TenantIndex {
         self.locks.set()
     }
 
-    /// Whether adding a relationship may remove access, because a permission may exclude it or it may extend the reach
-    /// of a lock.
-    pub fn takes_away(&self, relationship: &Relationship) -> bool {
-        let Relationship { resource, relation, .. } = relationship;
-        let schema = self.program.as_ref().map(|program| program.schema());
-        may_extend_lock(self.schemas(), self.lock_set().one_of_each_kind(), relationship)
-            || schema.is_some_and(|schema| schema.takes_away(&resource.object_type, relation.as_str()))
-            || self.models.iter().flat_map(|models| &models.store).any(|store| store.takes_away(relationship))
-    }
-
     /// Whether removing a relationship may also end a grant, because the tenant has a strict entitlement.
     pub fn has_strict_roles(&self) -> bool {
         !self.strict.is_empty()
@@ -229,12 +226,6 @@ impl TenantIndex {
         if let Some(target) = self.locks.delete(lock) {
             self.release(target.object);
         }
-    }
-
-    /// Removes every lock and deactivation. Their names stay interned.
-    pub(crate) fn clear_locks(&mut self) {
-        self.locks = Locks::default();
-        self.deactivations = Deactivations::default();
     }
 
     pub(crate) fn put_risk(&mut self, risk: &Risk) {
@@ -556,8 +547,16 @@ impl Snapshot for TenantIndex {
         self.risks.keys()
     }
 
+    fn has_old_rules(&self) -> bool {
+        self.has_old_rules
+    }
+
     fn has_locks(&self) -> bool {
-        self.locks.len() > 0 || !self.deactivations.is_empty()
+        self.locks.len() > 0 || !self.deactivations.is_empty() || !self.contracts.is_empty()
+    }
+
+    fn contract_end(&self, subject: &Object) -> Option<Timestamp> {
+        if self.contracts.is_empty() || self.has_old_rules { None } else { self.contracts.get(subject).copied() }
     }
 
     fn deactivated(&self, subject: &Object) -> Bounds {
@@ -565,7 +564,7 @@ impl Snapshot for TenantIndex {
     }
 
     fn deactivations(&self) -> impl Iterator<Item = &Object> {
-        self.deactivations.iter()
+        self.deactivations.iter().chain(self.contracts.keys())
     }
 
     fn locks(&self, ends: [NodeKey; 2]) -> impl Iterator<Item = LockRow> {

@@ -239,6 +239,9 @@ fn scripts_give_the_same_results_as_over_plain_maps() {
                     Fact::Deactivation(subject) => {
                         resident.change(&tenant(), |index| index.deactivations.insert(subject));
                     }
+                    Fact::Contract(subject, end) => {
+                        resident.change(&tenant(), |index| _ = index.contracts.insert(subject.clone(), *end));
+                    }
                     Fact::Risk(risk) => resident.change(&tenant(), |index| index.put_risk(risk)),
                     // Only the script's last schema applies.
                     Fact::Schema(_) if has_schema => {}

@@ -13,7 +13,7 @@ use std::path::Path;
 use aho_corasick::AhoCorasick;
 use memchr::memmem;
 use portcullis_machine::erasure::{Erasure, Personal};
-use portcullis_model::{Object, ObjectKey, Revision, Subject, TenantId, limit};
+use portcullis_model::{Object, ObjectKey, Relationship, Revision, Subject, TenantId, limit};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -39,6 +39,8 @@ pub struct SubjectRows {
     /// The live references that block the erasure.
     pub in_use: Vec<InUse>,
     pub deactivated_in: Vec<TenantId>,
+    /// The relationships that its offboarding kept.
+    pub kept: Vec<(TenantId, Relationship)>,
     /// The key after which the scan continues, or `None` at the end.
     pub next: Option<Vec<u8>>,
 }
@@ -52,6 +54,8 @@ pub(super) enum ErasureAction {
     /// The row is the subject's deactivation in a tenant. Removing it changes decisions, so the proposer lifts it with a
     /// command whose write set says so.
     Reactivate(TenantId),
+    /// The row is a relationship that an offboarding kept, which the proposer deletes in the same way.
+    Unkeep(TenantId, Box<Relationship>),
 }
 
 impl SubjectRows {
@@ -61,6 +65,7 @@ impl SubjectRows {
             ErasureAction::Goes | ErasureAction::Becomes(..) => self.rows.push(key.to_vec()),
             ErasureAction::InUse(what) => self.in_use.push(what),
             ErasureAction::Reactivate(tenant) => self.deactivated_in.push(tenant),
+            ErasureAction::Unkeep(tenant, relationship) => self.kept.push((tenant, *relationship)),
             ErasureAction::Stays => {}
         }
         Ok(())
@@ -115,7 +120,7 @@ impl Reader {
                 }
             }
             // A leaf may add three rows.
-            let rows: usize = all.iter().map(|found| found.rows.len()).sum();
+            let rows: usize = all.iter().map(|found| found.rows.len() + found.kept.len()).sum();
             if rows + 3 > limit::ERASED_ROWS_MAX || bytes > SCANNED_BYTES_MAX {
                 for found in &mut all {
                     found.next = Some(key.to_vec());
@@ -275,7 +280,11 @@ pub(super) fn erase_version(version: &Row<'_>) -> Result<ErasureAction, StoreErr
     let key = table.rename_key.map_or(Ok(None), |rename| rename(&row))?;
     let value = match (table.rename_value)(&row)? {
         ErasureAction::Becomes(_, value) => Some(value),
-        ErasureAction::Stays | ErasureAction::Goes | ErasureAction::InUse(_) | ErasureAction::Reactivate(_) => None,
+        ErasureAction::Stays
+        | ErasureAction::Goes
+        | ErasureAction::InUse(_)
+        | ErasureAction::Reactivate(_)
+        | ErasureAction::Unkeep(..) => None,
     };
     if key.is_none() && value.is_none() {
         return Ok(ErasureAction::Stays);

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use memchr::memmem;
-use portcullis_machine::Change;
+use portcullis_machine::{Change, since};
 use portcullis_model::{Object, Revision, TenantId, Timestamp};
 use rocksdb::ReadOptions;
 use serde::de::DeserializeOwned;
@@ -26,7 +26,7 @@ use super::source::{Page, Source, TableReader, first_page};
 use super::table::{Global, TableInfo};
 use super::tables;
 use super::tables::audit::NAMED;
-use super::tables::cluster::{APPLIED, CHANGE, ERASED, ERASING, HISTORY_FLOOR};
+use super::tables::cluster::{APPLIED, CHANGE, ERASED, ERASING, HISTORY_FLOOR, RULES_SINCE};
 use super::tables::grants::{GRANT, GRANT_BY_ROLE, listed_grants};
 use super::tables::relationships::{TUPLE_BY_SUBJECT, VERSION_BY_SUBJECT};
 use super::tables::tenants::TENANT;
@@ -109,10 +109,13 @@ impl HistoricalReader {
         let is_erasing = frozen.refuse_partly_erased(&self.rows.reads, tenant, is_late)?;
         let erased = snapshot.read::<Revision>(&ERASED.key(keys, Global, ()))?.unwrap_or_default();
         let erased = (!is_erasing).then_some(erased);
-        let resident = match known.filter(|known| erased.is_some() && known.erased == erased) {
+        let mut resident = match known.filter(|known| erased.is_some() && known.erased == erased) {
             Some(known) => known.resident,
             None => load::spilled(&Counted { frozen: &frozen, is_late, count: Cell::new(0) }, tenant)?,
         };
+        let rules_since = snapshot.read::<Revision>(&RULES_SINCE.key(keys, Global, ()))?;
+        let has_new_rules = rules_since.is_some_and(|first| first <= revision);
+        resident.put_version(if has_new_rules { since::BANS_AND_LOCKS } else { since::BANS_AND_LOCKS - 1 });
         // During an erasure, each revision must be tested by itself.
         let applied = snapshot.read::<(u64, u64)>(&APPLIED.key(keys, Global, ()))?.filter(|_| !is_erasing);
         let last = applied.map_or(revision, |(_, index)| Revision(index));

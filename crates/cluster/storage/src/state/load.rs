@@ -14,7 +14,7 @@ use super::row;
 use super::source::Source;
 use super::table::{Global, TableInfo};
 use super::tables;
-use super::tables::cluster::NOT_BEFORE;
+use super::tables::cluster::{NOT_BEFORE, VERSION};
 use super::tables::constraints::{GRANT_BY_GROUP, TERMS};
 use super::tables::grants::{GRANT, GRANT_BY_ROLE, listed_grants};
 use super::tables::moves::TRANSIT;
@@ -57,6 +57,7 @@ impl Rows for Reads {
 /// Loads the current state of all tenants. Those that are loaded in the background, or exceed the budget, are spilled.
 pub(super) fn everything(reads: &Reads, options: &Options, progress: Progress<'_>) -> Result<Resident, StoreError> {
     let mut loader = Loader::new(reads, progress);
+    loader.resident.put_version(reads.get(&VERSION, Global, ())?.unwrap_or(1));
     for tenant in reads.all(&TENANT, Global)? {
         loader.resident.create_tenant(&tenant);
         loader.tenant(&tenant.id, options)?;

@@ -7,10 +7,10 @@ use portcullis_machine::elevation::{Group, Mirror, RequestGroups, RequestTerms, 
 use portcullis_machine::{IdempotencyRecord, IdempotencyRecordKey, LockSet, Read, RoleUser, State};
 use portcullis_model::{
     AccessRequest, AccessReview, AccessReviewId, ClusterId, Deactivation, DeadLetter, Entitlement, EntitlementId,
-    External, Grant, GrantConstraints, GrantFilter, GrantId, Label, Lock, LockId, NodeId, Object, Qualifier, Quotas,
-    Relationship, RequestId, ReviewedGrant, Revision, Risk, Role, RoleId, Route, Separation, SigningKeys, Subject,
-    Tenant, TenantId, Timestamp, TrustBundle, Tuple, TupleFilter, TypeName, Webhook, WebhookId, WebhookProgress,
-    WitnessedHead,
+    External, Grant, GrantConstraints, GrantFilter, GrantId, Label, Lock, LockId, NodeId, Object, Permission,
+    Qualifier, Quotas, Relationship, RequestId, ReviewedGrant, Revision, Risk, Role, RoleId, Route, Separation,
+    SigningKeys, Subject, Tenant, TenantId, Timestamp, TrustBundle, Tuple, TupleFilter, TypeName, Webhook, WebhookId,
+    WebhookProgress, WitnessedHead,
 };
 use portcullis_schema::Schema;
 
@@ -223,7 +223,18 @@ impl State for Reads {
     }
 
     fn relationships(&self, tenant: &TenantId, filter: &TupleFilter, max: usize) -> Read<Vec<Relationship>> {
-        Ok(self.first_relationships(tenant, filter, max)?)
+        Ok(self.first_tuples(tenant, filter, false, max)?.into_iter().map(|tuple| tuple.relationship).collect())
+    }
+
+    fn unmarked(&self, tenant: &TenantId, filter: &TupleFilter, max: usize) -> Read<Vec<Tuple>> {
+        Ok(self.first_tuples(tenant, filter, true, max)?)
+    }
+
+    fn lists_any(&self, tenant: &TenantId, permissions: &[Permission]) -> Read<bool> {
+        if let Some(index) = self.index_of(tenant) {
+            return Ok(index.lists_any(permissions));
+        }
+        Ok(self.roles(tenant)?.iter().any(|role| permissions.iter().any(|one| role.lists(one))))
     }
 
     fn entitlement(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<Option<Entitlement>> {

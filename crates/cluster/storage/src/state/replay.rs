@@ -139,6 +139,8 @@ impl Store {
             rows.extend(found.rows);
             // The last step of an erasure deletes the not-before time.
             let in_use = found.in_use.into_iter().filter(|reference| !matches!(reference, InUse::NotBefore(_)));
+            let in_use =
+                in_use.chain(found.kept.into_iter().map(|(tenant, it)| InUse::Relationship(tenant, Box::new(it))));
             blockers
                 .extend(in_use.map(Blocker::InUse).chain(found.deactivated_in.into_iter().map(Blocker::Deactivated)));
             after = found.next;

@@ -133,7 +133,7 @@ impl Batch<'_> {
     pub(super) fn effect(&mut self, effect: &Effect) -> Result<(), StoreError> {
         match effect {
             Effect::Cluster(id) => self.set(&cluster::ID, id),
-            Effect::ActiveVersion(version) => self.set(&cluster::VERSION, version),
+            Effect::ActiveVersion(version) => self.put_version(*version),
             Effect::Leases(leases) => self.set(&cluster::LEASES, leases),
             Effect::Trust(trust) => self.set(&cluster::TRUST, trust),
             Effect::LeaderPreference(regions) => self.set(&cluster::LEADER_PREFERENCE, regions),
@@ -304,7 +304,14 @@ pub(super) fn update_all<'a>(resident: &mut Resident, effects: impl IntoIterator
 }
 
 fn update(resident: &mut Resident, effect: &Effect) {
+    if let Effect::ActiveVersion(version) = effect {
+        resident.put_version(*version);
+    }
     match effect {
+        Effect::Elevation { tenant, put: Put::External(external) } => externals::index(resident, tenant, external),
+        Effect::Elevation { tenant, put: Put::NoExternal(subject) } => {
+            resident.change(tenant, |index| _ = index.contracts.remove(subject));
+        }
         Effect::PutTenant(tenant) => resident.create_tenant(tenant),
         Effect::DropTenant(tenant) => resident.drop_tenant(tenant),
         Effect::Move { tenant, put } => moves::update(resident, tenant, put),

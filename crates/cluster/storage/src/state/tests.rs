@@ -4,6 +4,7 @@ mod age;
 mod audit;
 mod audit_pruning;
 mod audit_records;
+mod bans;
 mod batches;
 mod changes;
 mod costs;

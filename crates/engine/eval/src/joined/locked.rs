@@ -2,20 +2,21 @@
 //!
 //! A lock covers a subject that is its target, is a userset of its target, or is a member of its target by the same
 //! rules as for the subject of a grant. It covers a resource that is its target or a descendant of it, by the same
-//! rules as for the scope of a grant. A deactivation counts as a lock that covers only its subject.
+//! rules as for the scope of a grant. A deactivation, or the end of a contract, counts as a lock that covers only its subject.
 
-use portcullis_model::{Object, Subject};
+use portcullis_model::{Clock, Object, Subject};
 
 use super::{Evaluator, Groups, Side};
 use crate::bounds::Bounds;
-use crate::budget::{Budget, Error};
-use crate::conditions::EvaluationContext;
+use crate::budget::{Budget, Error, Meter};
+use crate::conditions::{Conditions, EvaluationContext};
 use crate::key::RelationKey;
-use crate::members::Members;
+use crate::locked_objects::{LockedObjects, each_lock_over};
+use crate::members::{Members, Purpose};
 use crate::order::Order;
 use crate::program::{Kind, Leads};
 use crate::scratch::Scratch;
-use crate::snapshot::{LockRow, NodeKey, Snapshot};
+use crate::snapshot::{Edge, LockRow, NodeKey, Snapshot};
 use crate::value::Value;
 use crate::walk::{Reached, Targets};
 
@@ -33,13 +34,22 @@ pub fn locked<'a, S: Snapshot>(
     Ok(joined.locked(&mut Scratch::default())?.within_depth()?.bounds())
 }
 
+/// Returns whether a subject is deactivated, or its contract has ended.
+pub fn deactivated<S: Snapshot>(snapshot: &S, subject: &Object, clock: Option<Clock>) -> Bounds {
+    let has_ended = snapshot.contract_end(subject).map_or(Bounds::NO, |end| Bounds {
+        lower: clock.is_some_and(|clock| clock.earliest() >= end),
+        upper: clock.is_none_or(|clock| clock.latest() >= end),
+    });
+    snapshot.deactivated(subject).or(has_ended)
+}
+
 /// Returns whether locks deny everybody the access that a grant gives. Unlike [`locked`], it is about the members of a userset or
 /// a wildcard, not about the set as the subject of a check.
 pub fn grant_locked<S: Snapshot>(
     snapshot: &S,
     holder: &Subject,
     scope: &Object,
-    clock: portcullis_model::Clock,
+    clock: Clock,
     budget: &Budget<'_>,
 ) -> Result<Bounds, Error> {
     if matches!(holder, Subject::Object(_)) {
@@ -51,7 +61,7 @@ pub fn grant_locked<S: Snapshot>(
     let mut locked = Value::NO;
     joined.subject_locks(&mut scratch, Order::AsStored, |row, covers| {
         let covers_all = match row.target {
-            // A lock on a group as an object does not cover its members.
+            // A lock on a group as an object does not cover its members. It stops the grant, which is tested below.
             NodeKey { relation: RelationKey::NONE, .. } => Bounds::NO,
             target if Some(target) != own && may_exclude(snapshot, target) => Bounds::MAYBE,
             _ => Bounds::YES,
@@ -59,6 +69,11 @@ pub fn grant_locked<S: Snapshot>(
         locked = std::mem::take(&mut locked).or(covers.and(covers_all.into()));
         locked.is_yes()
     })?;
+    if let Some(group) = own.filter(|own| own.relation != RelationKey::NONE) {
+        let conditions = &mut Conditions::new(holder, Some(clock).into());
+        locked =
+            locked.or(LockedObjects::default().value(snapshot, group.object, conditions, &mut Meter::new(budget))?);
+    }
     if !locked.is_yes() {
         locked = locked.or(joined.resource_locked(&mut scratch)?);
     }
@@ -76,7 +91,7 @@ fn may_exclude<S: Snapshot>(snapshot: &S, userset: NodeKey) -> bool {
 pub fn subject_locked<S: Snapshot>(
     snapshot: &S,
     who: &Object,
-    clock: portcullis_model::Clock,
+    clock: Clock,
     budget: &Budget<'_>,
 ) -> Result<Bounds, Error> {
     if !snapshot.has_locks() {
@@ -179,7 +194,7 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
     /// Returns whether the subject is deactivated.
     pub(crate) fn deactivated(&self) -> Value {
         match self.subject {
-            Subject::Object(subject) => self.snapshot.deactivated(subject).into(),
+            Subject::Object(subject) => deactivated(self.snapshot, subject, self.eval_context.clock).into(),
             Subject::Userset { .. } | Subject::Wildcard(_) => Value::NO,
         }
     }
@@ -211,9 +226,8 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
         if let Side::Plain(meter) = &mut self.side {
             // This overwrites the groups that were walked for grants.
             self.groups = Groups::Unknown;
-            if !subjects.groups(snapshot, order, self.checked, meter)? {
-                subjects.finish_groups(snapshot, order, self.checked, Targets::Locks(NodeKey::USERSETS), meter)?;
-            }
+            let evaluate = |edge: &Edge| edge.certainty.into();
+            subjects.groups_to(snapshot, order, self.checked, Targets::Locks(NodeKey::USERSETS), meter, evaluate)?;
         }
         // An explanation evaluates every lock if it can, because the paths that it shows depend on what was evaluated.
         if count <= self.budget().wide || (order == Order::ByName && count <= portcullis_model::limit::LOCKS_MAX) {
@@ -256,7 +270,7 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
                 }
                 Side::BySchema(members) => {
                     members.meter.visit()?;
-                    members.decide_is_in(row.target)?
+                    members.for_purpose(Purpose::Lock, |members| members.decide_is_in(row.target))?
                 }
             };
             let covers = is_in.and(row.certainty.into());
@@ -265,6 +279,20 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the locks on the objects at which the evaluation so far found access stopped.
+    pub(crate) fn stopping_locks(&self) -> Result<Vec<(LockRow, Value)>, Error> {
+        let (conditions, meter) =
+            (&mut Conditions::new(self.subject, self.eval_context), &mut Meter::new(self.budget()));
+        let mut found = Vec::new();
+        let mut add = |row, covers| found.push((row, covers));
+        for object in self.stopped_at() {
+            each_lock_over(self.snapshot, *object, &mut Reached::default(), conditions, meter, &mut add)?;
+        }
+        found.sort_by_key(|(row, covers)| (*row, std::cmp::Reverse((covers.lower, covers.upper))));
+        found.dedup_by_key(|(row, _)| *row);
+        Ok(found)
     }
 
     /// Like `subject_locks`, for the locks that cover the resource.

@@ -37,6 +37,9 @@ impl DependencySet {
             for other in snapshot.for_locks() {
                 basis.below(&other, snapshot.object(resource), budget)?;
             }
+            let contracts = snapshot.deactivations().filter_map(|who| Some((who, snapshot.contract_end(who)?)));
+            let ends: Vec<Timestamp> = contracts.filter(|(who, _)| basis.is_about(who)).map(|(_, end)| end).collect();
+            basis.ends.extend(ends);
         }
         Ok(basis)
     }
@@ -61,7 +64,7 @@ impl DependencySet {
         &self.types
     }
 
-    /// Returns the earliest expiry of a relationship or grant after the time `after`.
+    /// Returns the earliest expiry of a relationship, a grant or a contract after the time `after`.
     pub fn next_end(&self, after: Timestamp) -> Option<Timestamp> {
         self.ends.range((Bound::Excluded(after), Bound::Unbounded)).next().copied()
     }

@@ -12,7 +12,7 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use foldhash::fast::FixedState;
 
-use super::Members;
+use super::{Members, Purpose};
 use crate::budget::Error;
 use crate::key::RelationKey;
 use crate::memo::Subproblem;
@@ -182,7 +182,7 @@ impl<S: Snapshot> Members<'_, '_, S> {
         let value = self.decide(node.object, key);
         self.depth = 0;
         self.meter.depth_max = depth_max;
-        value
+        self.flowing(node.object, value?)
     }
 
     #[cold]
@@ -199,7 +199,8 @@ impl<S: Snapshot> Members<'_, '_, S> {
     /// Stands in for [`Members::item`] during a search.
     #[cold]
     pub(super) fn read(&mut self, question: Subproblem) -> Result<Value, Error> {
-        if let Some(value) = self.state().settled.get(&question) {
+        let key = self.purpose.key(question);
+        if let Some(value) = self.state().settled.get(&key) {
             return Ok(value.clone());
         }
         // The path has the current entry of each table, and an exclusion separates each from the next.
@@ -217,7 +218,8 @@ impl<S: Snapshot> Members<'_, '_, S> {
         let depth = self.depth;
         let excluded_at = self.excluded_at;
         let depth_max = self.meter.depth_max;
-        if let Some(value) = self.state().undecided.get(&(question, depth)) {
+        let purpose = self.purpose;
+        if let Some(value) = self.state().undecided.get(&(purpose.key(question), depth)) {
             return Ok(value.clone());
         }
         let outer = Box::new(std::mem::take(&mut self.state().table));
@@ -234,7 +236,7 @@ impl<S: Snapshot> Members<'_, '_, S> {
         }
         self.depth = depth;
         self.excluded_at = excluded_at;
-        Ok(self.state().finish(*outer))
+        Ok(self.state().finish(*outer, purpose))
     }
 
     /// Evaluates a subproblem from the values so far of those that it reads.
@@ -243,7 +245,7 @@ impl<S: Snapshot> Members<'_, '_, S> {
         let node = NodeKey { relation: item.name, object };
         match &item.kind {
             _ if self.checked.subject == Some(node) => Ok(Value::YES),
-            Kind::Group if self.collected()? => Ok(self.memory.reached.value(node)),
+            Kind::Group if let Some(value) = self.by_groups(node)? => Ok(value),
             kind => self.compute(node, kind),
         }
     }
@@ -255,17 +257,17 @@ impl<S: Snapshot> Members<'_, '_, S> {
 
 impl Search {
     /// Keeps the final results of the innermost table, returns to the one around it, and returns the value of the first entry.
-    fn finish(&mut self, outer: Table) -> Value {
+    fn finish(&mut self, outer: Table, purpose: Purpose) -> Value {
         let Table { entries, .. } = std::mem::replace(&mut self.table, outer);
         let Entry { question, depth, value, .. } = &entries[0];
         let value = value.clone();
         if value.depth_failure().is_some() && !value.has_cycle() {
-            self.undecided.insert((*question, *depth), value.clone());
+            self.undecided.insert((purpose.key(*question), *depth), value.clone());
         }
         let is_complete = !value.is_yes();
         for Entry { question, value, .. } in entries {
             if value.is_yes() || (is_complete && value.depth_failure().is_none() && !value.has_cycle()) {
-                self.settled.insert(question, value);
+                self.settled.insert(purpose.key(question), value);
             }
         }
         value

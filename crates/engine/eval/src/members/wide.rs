@@ -159,13 +159,13 @@ impl<S: Snapshot> Members<'_, '_, S> {
 
     /// Returns whether one relationship of a list leads to the subject.
     fn through(&mut self, list: List<'_>, edge: &Edge) -> Result<Value, Error> {
-        let validity = self.conditions.evaluate(self.snapshot, edge);
+        let validity = self.holds(edge);
         if validity.is_no() {
             return Ok(validity);
         }
         Ok(validity.and(match list {
             List::Usersets(_) => self.is_in(edge.node)?,
-            List::Arrow(_, arrow, index) => self.beyond(edge, arrow, index)?,
+            List::Arrow(from, arrow, index) => self.beyond(from, edge, arrow, index)?,
         }))
     }
 

@@ -33,7 +33,7 @@ pub(super) fn oracle(facts: &[Fact], subject: &Subject, permission: &PermissionN
         return bounds;
     }
     for grant in grants(facts) {
-        let joins = contains(facts, &grant.subject, subject, &mut Vec::new())
+        let joins = contains(facts, (&grant.subject, subject), true, &mut Vec::new())
             && lies_in(facts, resource, &grant.scope, &mut Vec::new())
             && holds(facts, &grant.role, resource, permission);
         if joins {
@@ -46,22 +46,29 @@ pub(super) fn oracle(facts: &[Fact], subject: &Subject, permission: &PermissionN
 
 fn covers(facts: &[Fact], target: &Subject, subject: &Subject, resource: &Object) -> bool {
     let is_of = |object: &Object| matches!(subject, Subject::Userset { object: of, .. } if of == object);
-    contains(facts, target, subject, &mut Vec::new())
+    contains(facts, (target, subject), false, &mut Vec::new())
         || matches!(target, Subject::Object(object) if is_of(object) || lies_in(facts, resource, object, &mut Vec::new()))
 }
 
-fn contains(facts: &[Fact], whole: &Subject, part: &Subject, path: &mut Vec<Subject>) -> bool {
+pub(super) fn is_under_lock(facts: &[Fact], object: &Object) -> bool {
+    locks(facts).any(
+        |lock| matches!(lock.target.as_subject(), Subject::Object(it) if lies_in(facts, object, it, &mut Vec::new())),
+    )
+}
+
+/// A membership that `gives` access does not pass a locked object.
+fn contains(facts: &[Fact], (whole, part): (&Subject, &Subject), gives: bool, path: &mut Vec<Subject>) -> bool {
     let is_wildcard_of = |part: &Object| *whole == Subject::Wildcard(part.object_type.clone());
     if whole == part || matches!(part, Subject::Object(object) if is_wildcard_of(object)) {
         return true;
     }
     let Subject::Userset { object, relation } = whole else { return false };
-    if path.contains(whole) {
+    if path.contains(whole) || (gives && is_under_lock(facts, object)) {
         return false;
     }
     path.push(whole.clone());
     let mut members = relationships(facts).filter(|r| r.resource == *object && r.relation == *relation);
-    let found = members.any(|r| contains(facts, &r.subject, part, path));
+    let found = members.any(|r| contains(facts, (&r.subject, part), gives, path));
     path.pop();
     found
 }

@@ -2,6 +2,7 @@
 
 mod depth;
 mod granted;
+mod holders;
 mod locks;
 
 use std::cell::Cell;
@@ -13,7 +14,7 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 
 use super::fixtures::{CLOCK, budget_for, in_time, load, runner};
-use super::oracle::lies_in;
+use super::oracle::{is_under_lock, lies_in};
 use crate::memory::Fact;
 use crate::script::lock;
 use crate::{Bounds, Budget, Error, Query, check, explain};
@@ -21,13 +22,36 @@ use crate::{Bounds, Budget, Error, Query, check, explain};
 /// The reference semantics, written as directly as possible.
 struct Oracle<'a> {
     schema: &'a Schema,
-    /// The relationships and grants that the term `granted` reads. Every grant gives `view` on folders and documents.
+    /// The locks, the marks, and what the term `granted` reads. Every grant gives `view` on folders and documents.
     facts: &'a [Fact],
     relationships: &'a [&'a Relationship],
     subject: &'a Subject,
+    /// Whether the current result gives access or bans. `None` within the target of a lock.
+    gives: Cell<Option<bool>>,
 }
 
-impl Oracle<'_> {
+impl<'a> Oracle<'a> {
+    fn new(schema: &'a Schema, facts: &'a [Fact], relationships: &'a [&'a Relationship], subject: &'a Subject) -> Self {
+        Self { schema, facts, relationships, subject, gives: Cell::new(Some(true)) }
+    }
+
+    fn giving<T>(&self, gives: Option<bool>, evaluate: impl FnOnce() -> T) -> T {
+        let outer = self.gives.replace(gives);
+        let result = evaluate();
+        self.gives.set(outer);
+        result
+    }
+
+    fn flows_through(&self, object: &Object) -> bool {
+        self.gives.get() != Some(true) || !is_under_lock(self.facts, object)
+    }
+
+    fn counts(&self, relationship: &Relationship) -> bool {
+        let is_kept =
+            |fact: &Fact| matches!(fact, Fact::Tuple(it) if it.qualifier.is_kept() && it.relationship == *relationship);
+        self.gives.get() != Some(true) || !self.facts.iter().any(is_kept)
+    }
+
     fn holds(&self, object: &Object, name: &str, path: &mut Vec<(Object, String)>) -> bool {
         if matches!(self.subject, Subject::Userset { object: other, relation } if other == object && relation.as_str() == name)
         {
@@ -43,7 +67,7 @@ impl Oracle<'_> {
             None => false,
             Some(Member::Permission(permission)) => self.expression(object, &permission.expression, path),
             Some(Member::Relation(_)) => {
-                self.subjects(object, name).into_iter().any(|subject| self.is_in(subject, path))
+                self.rows(object, name).into_iter().any(|row| self.counts(row) && self.is_in(&row.subject, path))
             }
         };
         path.pop();
@@ -55,14 +79,18 @@ impl Oracle<'_> {
             _ if subject == self.subject => true,
             Subject::Object(_) => false,
             Subject::Wildcard(all) => matches!(self.subject, Subject::Object(one) if one.object_type == *all),
-            Subject::Userset { object, relation } => self.holds(object, relation.as_str(), path),
+            Subject::Userset { object, relation } => {
+                self.flows_through(object) && self.holds(object, relation.as_str(), path)
+            }
         }
     }
 
     /// Returns whether a lock on `target` covers the subject or the resource.
     fn is_locked(&self, facts: &[Fact], target: &Subject, resource: &Object) -> bool {
         match target {
-            Subject::Userset { object, relation } => self.holds(object, relation.as_str(), &mut Vec::new()),
+            Subject::Userset { object, relation } => {
+                self.giving(None, || self.holds(object, relation.as_str(), &mut Vec::new()))
+            }
             Subject::Object(target) => {
                 matches!(self.subject, Subject::Object(of) | Subject::Userset { object: of, .. } if of == target)
                     || lies_in(facts, resource, target, &mut Vec::new())
@@ -84,29 +112,37 @@ impl Oracle<'_> {
             Expression::Union(operands) => operands.iter().any(|one| self.expression(object, one, path)),
             Expression::Intersection(operands) => operands.iter().all(|one| self.expression(object, one, path)),
             Expression::Exclusion(base, taken) => {
-                self.expression(object, base, path) && !self.expression(object, taken, path)
+                self.expression(object, base, path)
+                    && !self.giving(self.gives.get().map(|gives| !gives), || self.expression(object, taken, path))
             }
         }
     }
 
     fn arrow(&self, object: &Object, steps: &[ArrowHop], target: &str, path: &mut Vec<(Object, String)>) -> bool {
         let [step, rest @ ..] = steps else { return self.holds(object, target, path) };
-        let mut objects = self.subjects(object, step.relation.as_str()).into_iter().map(|subject| match subject {
-            Subject::Object(object) | Subject::Userset { object, .. } => object,
-            Subject::Wildcard(_) => unreachable!("arrows do not follow wildcards"),
-        });
+        let rows = self.rows(object, step.relation.as_str());
+        let mut leads_on =
+            |row: &&Relationship| self.flows_through(target_of(row)) && self.arrow(target_of(row), rest, target, path);
         match step.mode {
-            Mode::Any => objects.any(|object| self.arrow(object, rest, target, path)),
-            Mode::All => {
-                let objects: Vec<&Object> = objects.collect();
-                !objects.is_empty() && objects.into_iter().all(|object| self.arrow(object, rest, target, path))
-            }
+            Mode::Any => rows.iter().any(|row| self.counts(row) && leads_on(row)),
+            Mode::All => rows.iter().any(|row| self.counts(row)) && rows.iter().all(leads_on),
         }
     }
 
-    fn subjects(&self, object: &Object, relation: &str) -> Vec<&Subject> {
-        let rows = self.relationships.iter().filter(|one| one.resource == *object && one.relation.as_str() == relation);
-        rows.map(|one| &one.subject).collect()
+    fn rows(&self, object: &Object, relation: &str) -> Vec<&'a Relationship> {
+        self.relationships
+            .iter()
+            .copied()
+            .filter(|one| one.resource == *object && one.relation.as_str() == relation)
+            .collect()
+    }
+}
+
+/// Returns the object at which an arrow continues.
+fn target_of(row: &Relationship) -> &Object {
+    match &row.subject {
+        Subject::Object(object) | Subject::Userset { object, .. } => object,
+        Subject::Wildcard(_) => unreachable!("arrows do not follow wildcards"),
     }
 }
 
@@ -255,23 +291,31 @@ impl Counts {
     }
 }
 
+/// Returns the tuples, with the mark of an offboarding at some positions.
+fn marking(tuples: &BTreeSet<Tuple>, kept: &[usize]) -> impl Iterator<Item = Fact> {
+    tuples.iter().cloned().enumerate().map(|(at, Tuple { relationship, qualifier })| {
+        Fact::Tuple(Tuple { relationship, qualifier: if kept.contains(&at) { qualifier.marked() } else { qualifier } })
+    })
+}
+
 #[test]
 fn schemas_agree_with_the_oracle() {
     let counts = Counts::default();
     let target =
         ["group:g0#member", "group:g1#all", "team:t0#member", "folder:0#banned", "user:u0", "group:g0", "folder:0"];
     let target = prop_oneof![2 => Just(None), 1 => prop::sample::select(target.to_vec()).prop_map(Some)];
-    let fixtures = (schema(), prop::collection::btree_set(tuple(), 30..60), target);
-    let tested = runner(1_500).run(&fixtures, |(schema, tuples, target)| {
+    let fixtures =
+        (schema(), prop::collection::btree_set(tuple(), 30..60), target, prop::collection::vec(0..90_usize, 0..9));
+    let tested = runner(1_500).run(&fixtures, |(schema, tuples, target, kept)| {
         let schema = compile(&schema).unwrap();
         let mut facts = vec![Fact::Schema(schema.clone())];
-        facts.extend(tuples.iter().cloned().map(Fact::Tuple));
+        facts.extend(marking(&tuples, &kept));
         facts.extend(target.map(|target| Fact::Lock(Box::new(lock("l", target, &[]).unwrap()))));
         let target: Option<Subject> = target.map(|target| target.parse().unwrap());
         let (memory, budget) = (load(&facts), budget_for(tuples.len()));
         let relationships: Vec<&Relationship> = tuples.iter().map(|tuple| &tuple.relationship).collect();
         for (subject, permission, resource) in &questions() {
-            let oracle = Oracle { schema: &schema, facts: &[], relationships: &relationships, subject };
+            let oracle = Oracle::new(&schema, &facts, &relationships, subject);
             let is_locked = target.as_ref().is_some_and(|target| oracle.is_locked(&facts, target, resource));
             let expected = !is_locked && oracle.holds(resource, permission.as_str(), &mut Vec::new());
             let query = Query { subject, permission, resource };
@@ -309,7 +353,7 @@ fn exclusion_cycles_are_errors_and_other_checks_agree_with_the_oracle() {
                 errors.set(errors.get() + 1);
                 continue;
             }
-            let oracle = Oracle { schema: &schema, facts: &[], relationships: &relationships, subject };
+            let oracle = Oracle::new(&schema, &[], &relationships, subject);
             let expected = oracle.holds(resource, permission.as_str(), &mut Vec::new());
             prop_assert_eq!(checked.unwrap().bounds.decided(), Some(expected));
             answers.set(answers.get() + u32::from(may_exclude_itself(&schema)));
@@ -344,7 +388,7 @@ fn long_lists_of_groups_agree_with_the_oracle() {
             let (subject, permission): (Subject, PermissionName) = (subject.parse().unwrap(), "view".parse().unwrap());
             for resource in ["document:0", "document:1"] {
                 let resource = resource.parse().unwrap();
-                let oracle = Oracle { schema: &schema, facts: &[], relationships: &relationships, subject: &subject };
+                let oracle = Oracle::new(&schema, &[], &relationships, &subject);
                 let expected = oracle.holds(&resource, "view", &mut Vec::new());
                 let query = Query { subject: &subject, permission: &permission, resource: &resource };
                 let checked = check(&memory, query, Some(CLOCK), &budget).unwrap();
@@ -386,7 +430,7 @@ fn pending_changes_stay_between_the_bounds() {
             for subset in 0..1_usize << pending.len() {
                 let chosen = pending.iter().enumerate().filter(|(at, _)| subset >> at & 1 == 1).map(|(_, one)| one);
                 let shown: Vec<&Relationship> = certain.iter().chain(chosen).map(|one| &one.relationship).collect();
-                let oracle = Oracle { schema: &schema, facts: &[], relationships: &shown, subject };
+                let oracle = Oracle::new(&schema, &[], &shown, subject);
                 answers.insert(oracle.holds(resource, permission.as_str(), &mut Vec::new()));
             }
             for answer in &answers {

@@ -70,12 +70,29 @@ impl Reached {
         order: Order,
         checked: CheckedSubject,
         meter: &mut Meter<'_>,
+        evaluate: impl FnMut(&Edge) -> Value,
     ) -> Result<bool, Error> {
         let groups = |node| order.apply(snapshot, groups_of(snapshot, node));
-        self.walk(checked.nodes(), meter.groups_max(), meter, groups, |edge| edge.certainty.into())
+        self.walk(checked.nodes(), meter.groups_max(), meter, groups, evaluate)
     }
 
-    /// Walks at least those groups of a subject that lead to `targets`.
+    /// Walks at least those groups of a subject that lead to `targets`, in a tenant without a schema.
+    pub(crate) fn groups_to<S: Snapshot>(
+        &mut self,
+        snapshot: &S,
+        order: Order,
+        checked: CheckedSubject,
+        targets: Targets<'_>,
+        meter: &mut Meter<'_>,
+        mut evaluate: impl FnMut(&Edge) -> Value,
+    ) -> Result<(), Error> {
+        if self.groups(snapshot, order, checked, meter, &mut evaluate)? {
+            return Ok(());
+        }
+        self.finish_groups(snapshot, order, checked, targets, meter, evaluate)
+    }
+
+    /// Like [`Reached::groups_to`], for a subject that is known to have too many groups.
     #[cold]
     pub(crate) fn finish_groups<S: Snapshot>(
         &mut self,
@@ -84,6 +101,7 @@ impl Reached {
         checked: CheckedSubject,
         targets: Targets<'_>,
         meter: &mut Meter<'_>,
+        mut evaluate: impl FnMut(&Edge) -> Value,
     ) -> Result<(), Error> {
         let members = |group: NodeKey| {
             let nested = snapshot.usersets_in(group);
@@ -94,7 +112,7 @@ impl Reached {
             &checked.nodes().collect::<Vec<_>>(),
             meter,
             &|node| Box::new(order.apply(snapshot, groups_of(snapshot, node))),
-            &mut |edge| edge.certainty.into(),
+            &mut evaluate,
             &|meter| below(snapshot, order, targets, meter, members),
         )
     }

@@ -79,6 +79,7 @@ pub trait Records {
 pub(crate) struct Exclusions {
     schema: Option<Schema>,
     store: Option<Store>,
+    older: Vec<Schema>,
 }
 
 impl Store {
@@ -131,7 +132,8 @@ impl Exclusions {
     pub(crate) fn of<S: State>(state: &S, tenant: &TenantId) -> Read<Self> {
         let schema = state.schema(tenant)?;
         let store = if schema.as_ref().is_some_and(Schema::is_model) { state.store(tenant)? } else { None };
-        Ok(Self { schema, store })
+        let older = if store.is_some() { older_models(state, tenant)? } else { Vec::new() };
+        Ok(Self { schema, store, older })
     }
 
     pub(crate) fn has_schema(&self) -> bool {
@@ -163,8 +165,17 @@ impl Exclusions {
     }
 
     /// Returns whether writing the relationship may remove access.
-    pub(crate) fn takes_away(&self, relationship: &Relationship) -> bool {
-        self.contains(relationship) || self.store.as_ref().is_some_and(|store| store.takes_away(relationship))
+    pub(crate) fn takes_away<S: State>(&self, state: &S, tenant: &TenantId, written: &Relationship) -> Read<bool> {
+        if self.contains(written) || self.store.as_ref().is_some_and(|store| store.takes_away(written)) {
+            return Ok(true);
+        }
+        let (of, name) = (&written.resource.object_type, written.relation.as_str());
+        for schema in self.schema.iter().chain(&self.older).filter(|it| it.links_holders_to_bans(of, name)) {
+            if crate::impact::bans_holders(state, tenant, schema)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }
 

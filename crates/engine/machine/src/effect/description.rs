@@ -47,6 +47,8 @@ pub enum Item<'a> {
     Request(&'a AccessRequest),
     Lock(&'a LockId, &'a LockTarget, Option<&'a Lock>),
     Deactivation(&'a Object, Option<&'a Deactivation>),
+    /// The contract of an external subject, at whose end it counts as deactivated.
+    Contract(&'a Object),
     Risk(&'a Object, Option<&'a Risk>),
     Alert(&'a Alert),
     Import(&'a Progress),
@@ -111,7 +113,8 @@ impl Effect {
                 watched(tenant, Adds, Item::Relationship(relationship, Stored::Plain))
             }
             Self::PutTuple { tenant, tuple } => {
-                watched(tenant, Adds, Item::Relationship(&tuple.relationship, Stored::Qualified(tuple)))
+                let item = Item::Relationship(&tuple.relationship, Stored::Qualified(tuple));
+                watched(tenant, adds_if(!tuple.qualifier.is_kept()), item)
             }
             Self::DeleteRelationship { tenant, relationship } => {
                 watched(tenant, MayRemove, Item::Relationship(relationship, Stored::Deleted))
@@ -137,10 +140,14 @@ impl Effect {
                 watched(tenant, Neutral, Item::Moved)
             }
             Self::Move { tenant, put: moves::Put::Arrival(_) } => watched(tenant, Neutral, Item::Moved),
-            // A contract caps grants, and one route rule can hide another.
-            Self::Elevation { tenant, put: Put::External(_) }
-            | Self::PutRoute { tenant, .. }
-            | Self::DeleteRoute { tenant, .. } => unwatched(tenant, MayRemove),
+            Self::Elevation { tenant, put: Put::External(it) } => {
+                watched(tenant, MayRemove, Item::Contract(&it.subject))
+            }
+            Self::Elevation { tenant, put: Put::NoExternal(subject) } => {
+                watched(tenant, Neutral, Item::Contract(subject))
+            }
+            // One route rule can hide another.
+            Self::PutRoute { tenant, .. } | Self::DeleteRoute { tenant, .. } => unwatched(tenant, MayRemove),
             Self::Elevation { tenant, .. }
             | Self::PutQuotas { tenant, .. }
             | Self::Idp { tenant, .. }

@@ -119,6 +119,12 @@ pub(crate) fn restricted_approver<S: State>(
 ) -> Read<Option<Object>> {
     let groups = groups_of(context, request, approver)?;
     if is_strict {
+        if context.version >= crate::since::BANS_AND_LOCKS
+            && let Subject::Object(who) = approver.person()
+            && context.state.external(context.tenant, who)?.is_some_and(|it| context.clock.latest() >= it.until)
+        {
+            return Ok(Some(who.clone()));
+        }
         Ok(restricted(context, approver, &groups)?.map(|(who, _)| who))
     } else {
         restricted_in_system(context, approver, &groups)

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use portcullis_model::{Permission, PermissionPattern, Role};
+use portcullis_model::{KEPT, Role, TupleFilter};
 use portcullis_schema::{Edition, Schema, Shared};
 
 use crate::command::{Context, Stop};
@@ -19,13 +19,19 @@ pub(crate) fn check<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> R
         return Ok(());
     }
     let Some(new) = written_schema(effects) else { return Ok(()) };
-    // An imported store repeats every model that it ever had, and OpenFGA cannot delete one.
-    if new.is_model() {
-        return Ok(());
+    if let Some(caveat) = new.caveats().find(|caveat| caveat.name.as_str().split('/').next() == Some(KEPT)) {
+        let problem = format!(
+            "the name `{}` is reserved for the relationships that an offboarding kept: choose another",
+            caveat.name
+        );
+        return Err(Refusal::SchemaInvalid(problem).into());
     }
     let old = context.state.schema(context.tenant)?;
     if let Some(problem) = new.broken_ban(old.as_ref()) {
-        return Err(Refusal::SchemaInvalid(problem).into());
+        // An imported store repeats every model that it ever had before its first tuple, and until then there is no ban to lift.
+        if !new.is_model() || !context.state.relationships(context.tenant, &TupleFilter::default(), 1)?.is_empty() {
+            return Err(Refusal::SchemaInvalid(problem).into());
+        }
     }
     let dropped = old.map_or_default(|old| old.dropped_restrictions(&new));
     if dropped.is_empty() {
@@ -33,15 +39,19 @@ pub(crate) fn check<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> R
     }
     let roles = roles_after(context.state.roles(context.tenant)?, effects);
     for (permission, restriction) in dropped {
-        let giving = roles.iter().filter(|role| role.permissions.iter().any(|pattern| gives(pattern, &permission)));
+        let giving = roles.iter().filter(|role| role.lists(&permission));
         let names: Vec<&str> = giving.map(|role| role.id.as_str()).collect();
         let Some(listed) = names.chunks(NAMED_MAX).next() else { continue };
         let more = if names.len() > NAMED_MAX { " and others" } else { "" };
+        let remedy = if new.is_model() {
+            String::new()
+        } else {
+            format!(", or keep it as `permission {} = granted & nil`", permission.name)
+        };
         let problem = format!(
             "`{permission}` is deleted, and with it the restriction `{restriction}`, but these roles would still give it to every \
-             holder: `{}`{more}. First remove it or its wildcard from them, or keep it as `permission {} = granted & nil`",
+             holder: `{}`{more}. First remove it or its wildcard from them{remedy}",
             listed.join("`, `"),
-            permission.name
         );
         return Err(Refusal::SchemaInvalid(problem).into());
     }
@@ -65,11 +75,4 @@ fn roles_after(stored: Vec<Role>, effects: &[Effect]) -> Vec<Role> {
         }
     }
     roles.into_values().collect()
-}
-
-fn gives(pattern: &PermissionPattern, permission: &Permission) -> bool {
-    match pattern {
-        PermissionPattern::One(one) => one == permission,
-        PermissionPattern::All(object_type) => *object_type == permission.object_type,
-    }
 }

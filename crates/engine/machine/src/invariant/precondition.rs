@@ -134,7 +134,7 @@ impl Precondition {
             Self::Missing(target) => (target, Some(None)),
             Self::At(target, revision) => (target, Some(Some(*revision))),
         };
-        let (exists, actual) = target.find(state, tenant)?;
+        let (exists, actual) = target.find(state, tenant, expected.is_none())?;
         let expected = match expected {
             None if exists => return Ok(()),
             None => Expected::Exists,
@@ -161,7 +161,15 @@ impl Target {
         }
     }
 
-    fn find<S: State>(&self, state: &S, tenant: &TenantId) -> Result<(bool, Option<Revision>), Stop> {
+    /// A relationship that an offboarding kept is no membership that `must_exist`, but it is a ban that must not.
+    fn find<S: State>(&self, state: &S, tenant: &TenantId, must_exist: bool) -> Result<(bool, Option<Revision>), Stop> {
+        let exists = |filter: &TupleFilter| -> crate::Read<bool> {
+            Ok(if must_exist && state.active_version()? >= crate::since::KEPT_RELATIONSHIPS {
+                !state.unmarked(tenant, filter, 1)?.is_empty()
+            } else {
+                !state.relationships(tenant, filter, 1)?.is_empty()
+            })
+        };
         Ok(match self {
             Self::Role(role) => {
                 let modified = state.role(tenant, role)?.map(|role| role.modified);
@@ -171,8 +179,8 @@ impl Target {
                 let modified = state.grant(tenant, grant)?.map(|grant| grant.modified);
                 (modified.is_some(), modified)
             }
-            Self::Relationship(filter) => (!state.relationships(tenant, &filter.into(), 1)?.is_empty(), None),
-            Self::Tuples(filter) => (!state.relationships(tenant, filter, 1)?.is_empty(), None),
+            Self::Relationship(filter) => (exists(&filter.into())?, None),
+            Self::Tuples(filter) => (exists(filter)?, None),
         })
     }
 

@@ -47,8 +47,13 @@ fn additions_reduce_access<S: State>(state: &S, tenant: &TenantId, effects: &[Ef
     if !exclusions.has_schema() || is_system(tenant) {
         return Ok(false);
     }
-    if added(tenant, effects).any(|relationship| exclusions.takes_away(relationship)) {
-        return Ok(true);
+    let mut relations = BTreeSet::new();
+    for relationship in added(tenant, effects) {
+        if relations.insert((&relationship.resource.object_type, &relationship.relation))
+            && exclusions.takes_away(state, tenant, relationship)?
+        {
+            return Ok(true);
+        }
     }
     for effect in effects {
         if let Effect::PutTuple { tuple, .. } = effect

@@ -5,11 +5,14 @@
 
 use std::collections::BTreeSet;
 
-use portcullis_model::{Entitlement, GrantId, Relationship};
+use portcullis_model::{Entitlement, GrantId, Object, Qualifier, Relationship, Subject, Tuple};
 
 use super::{Force, Reapplication, is_left_out, unless_refused};
-use crate::command::{Context, Kept, Update, revoke};
+use crate::command::offboarding::departure::{Departure, has_marks};
+use crate::command::{Context, Update, revoke};
 use crate::elevation::{self, Put};
+use crate::idp::IdpCommand;
+use crate::old_rules::offboarding::Kept;
 use crate::{Change, Command, Effect, Outcome, Read, Refusal, RefusalKind, State, Touch};
 
 /// Stands for no limit. An accident may have removed more than one command can.
@@ -46,12 +49,18 @@ pub(super) fn unmet<S: State>(state: &S, change: &Change) -> Read<Vec<Effect>> {
         Effect::Elevation { put: Put::NoEntitlement(id), .. } => entitlements.insert(id.clone()),
         Effect::PutGrant { grant, .. } => grants.insert(grant.id.clone()),
         Effect::DeleteRelationship { relationship, .. } => relationships.insert(relationship.clone()),
+        Effect::PutTuple { tuple, .. } if tuple.qualifier.is_kept() => relationships.insert(tuple.relationship.clone()),
         _ => true,
     };
     for effect in &change.effects {
         is_new(effect);
     }
     effects.retain(is_new);
+    if let Some(leaving) = leaving(&change.command)
+        && has_marks(&context)
+    {
+        return as_departure(&context, leaving, effects);
+    }
     // On the restored state, the command would have kept the paths of locks, or been refused.
     if let Some((object, links)) = change.command.request(&change.tenant).object {
         let kept = Kept::of(&context, object, links)?;
@@ -59,6 +68,37 @@ pub(super) fn unmet<S: State>(state: &S, change: &Change) -> Read<Vec<Effect>> {
             .retain(|it| !matches!(it, Effect::DeleteRelationship { relationship, .. } if kept.contains(relationship)));
     }
     Ok(effects)
+}
+
+/// Returns the subject that a command offboards, or the SCIM group that it deletes.
+#[expect(clippy::wildcard_enum_match_arm, reason = "no other command marks relationships")]
+fn leaving(command: &Command) -> Option<&Object> {
+    match command {
+        Command::OffboardSubject(it) => Some(&it.subject),
+        Command::OffboardKeepingLinks(it) => Some(&it.offboarding.subject),
+        Command::Idp(step) if let IdpCommand::Deprovision(it) = &**step => Some(&it.object),
+        _ => None,
+    }
+}
+
+/// Replaces the deletions of a leaving subject's relationships by what its departure does to them.
+fn as_departure<S: State>(context: &Context<'_, S>, leaving: &Object, effects: Vec<Effect>) -> Read<Vec<Effect>> {
+    let (mut own, mut others) = (Vec::new(), Vec::new());
+    for effect in effects {
+        let Effect::DeleteRelationship { tenant, relationship } = &effect else {
+            others.push(effect);
+            continue;
+        };
+        let is_own =
+            matches!(&relationship.subject, Subject::Object(it) | Subject::Userset { object: it, .. } if it == leaving);
+        match context.state.qualifier(tenant, relationship)? {
+            Some(qualifier) if qualifier.is_kept() => {}
+            Some(qualifier) if is_own => own.push(Tuple { relationship: relationship.clone(), qualifier }),
+            Some(_) | None => others.push(effect),
+        }
+    }
+    others.extend(Departure::new(context, leaving)?.end(own)?);
+    Ok(others)
 }
 
 /// A refusal counts only if the caller asked for a removal, and was told that there was nothing to remove.
@@ -112,7 +152,7 @@ fn named<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect
             }
             Update::Touch(_) => relationship.clone().into(),
             Update::TouchQualified(tuple) => (**tuple).clone(),
-            Update::CreateIfAbsent(tuple) if restored.is_none() => (**tuple).clone(),
+            Update::CreateIfAbsent(tuple) if restored.as_ref().is_none_or(Qualifier::is_kept) => (**tuple).clone(),
             Update::Create(_) | Update::CreateQualified(_) | Update::CreateIfAbsent(_) => continue,
         };
         if change.result.is_ok() && restored.as_ref() != Some(&tuple.qualifier) && !written.contains(relationship) {
@@ -133,7 +173,11 @@ fn named<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect
                 Touch::Grants(_, filter) => grants.extend(state.live_grants(tenant, &filter, ALL)?),
                 Touch::UsersetGrants(_, object) => grants.extend(state.userset_grants(tenant, &object, ALL)?),
                 Touch::Relationships(_, filter) => {
-                    let found = state.relationships(tenant, &filter, ALL)?;
+                    let found = if let Command::ReplaceSubjects(_) = change.command {
+                        state.unmarked(tenant, &filter, ALL)?.into_iter().map(|tuple| tuple.relationship).collect()
+                    } else {
+                        state.relationships(tenant, &filter, ALL)?
+                    };
                     effects.extend(found.into_iter().filter(|one| !updated.contains(one)).map(delete));
                 }
                 _ => {}
@@ -148,8 +192,8 @@ fn named<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect
 fn is_partial(change: &Change) -> bool {
     match &change.result {
         Ok(Outcome::Deleted { more, .. }) => *more,
-        Ok(Outcome::Offboarded(ended)) => ended.more,
-        Ok(_) | Err(_) => false,
+        Ok(outcome) => outcome.offboarded().is_some_and(|ended| ended.more),
+        Err(_) => false,
     }
 }
 

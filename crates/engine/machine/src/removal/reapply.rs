@@ -102,7 +102,9 @@ impl Removals {
         let ineligible = end_ineligible(&new.context(state, &change.tenant), &write_set, &effects)?;
         effects.extend(ineligible);
         // The new record holds the command, so the cluster must not admit a node that cannot decode it.
-        let version = change.command.declaration().since;
+        let is_mark = |effect: &Effect| matches!(effect, Effect::PutTuple { tuple, .. } if tuple.qualifier.is_kept());
+        let of_marks = if effects.iter().any(is_mark) { crate::since::KEPT_RELATIONSHIPS } else { 0 };
+        let version = change.command.declaration().since.max(of_marks);
         if !effects.is_empty() && version > state.active_version()? {
             effects.insert(0, Effect::ActiveVersion(version));
         }

@@ -43,18 +43,24 @@ fn outcome(outcome: &Outcome) -> String {
         Outcome::Deleted { deleted, more } => format!("{deleted} deleted{}", if *more { ", more match" } else { "" }),
         Outcome::AccessReview(review) => super::access_review::stands(review),
         Outcome::Deactivation(deactivation) => format!("deactivated at {}", deactivation.created),
-        Outcome::Offboarded(ended) => format!(
-            "cancelled {}; approvals {}; revoked {}; deleted {}{}",
-            listed(&ended.requests, " "),
-            listed(&ended.approvals, " "),
-            listed(&ended.grants, " "),
-            listed(&ended.relationships, " "),
-            if ended.more { "; more remain" } else { "" }
-        ),
+        Outcome::Offboarded(ended) => offboarded(ended, &[]),
+        Outcome::OffboardedKeeping { ended, kept } => offboarded(ended, kept),
         Outcome::DeletedObject { deleted, revoked } => format!("{deleted} deleted, {revoked} revoked"),
         Outcome::Imported { records, added } => format!("{added} added, {records} imported"),
         Outcome::Redelivered { events } => format!("{events} told again"),
     }
+}
+
+fn offboarded(ended: &crate::command::Offboarded, kept: &[portcullis_model::Relationship]) -> String {
+    format!(
+        "cancelled {}; approvals {}; revoked {}; deleted {}{}{}",
+        listed(&ended.requests, " "),
+        listed(&ended.approvals, " "),
+        listed(&ended.grants, " "),
+        listed(&ended.relationships, " "),
+        if kept.is_empty() { String::new() } else { format!("; kept {}", listed(kept, " ")) },
+        if ended.more { "; more remain" } else { "" }
+    )
 }
 
 pub(super) fn effect(effect: &Effect) -> String {

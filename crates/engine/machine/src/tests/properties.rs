@@ -114,7 +114,7 @@ fn agree(outcome: &Outcome, effects: &[&Effect], tenant: &TenantId, after: &Memo
         }
         Outcome::Imported { records, added } => prop_assert!(added <= records),
         Outcome::Deactivation(made) => prop_assert!(after.deactivation(tenant, &made.subject).unwrap().is_some()),
-        Outcome::Offboarded(ended) => {
+        Outcome::Offboarded(ended) | Outcome::OffboardedKeeping { ended, .. } => {
             prop_assert!(after.deactivation(tenant, &ended.deactivation.subject).unwrap().is_some());
         }
         Outcome::Lock(lock) => prop_assert_eq!(after.lock(tenant, &lock.id).unwrap(), Some((**lock).clone())),

@@ -83,6 +83,12 @@ impl WriteSet {
                 let filter = GrantFilter { role: Some(role), ..<_>::default() };
                 self.may_remove.push(Touch::Grants(tenant, filter));
             }
+            Effect::Elevation { tenant, put: elevation::Put::External(external) } => {
+                self.either(Touch::Deactivation(tenant, external.subject));
+            }
+            Effect::Elevation { tenant, put: elevation::Put::NoExternal(subject) } => {
+                self.may_add.push(Touch::Deactivation(tenant, subject));
+            }
             // A shard may withhold a tenant, which only the declaration shows.
             Effect::Shard(put) if !matches!(put, shard::Put::Head { .. }) => return None,
             Effect::EraseSubject { .. }

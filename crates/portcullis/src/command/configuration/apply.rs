@@ -110,7 +110,7 @@ pub(super) struct Mistakes {
 
 impl Mistakes {
     fn print(&self) {
-        output::warnings(&self.stopping);
+        warnings::print_counted(&self.stopping);
         warnings::print_once(&self.tolerated);
     }
 }

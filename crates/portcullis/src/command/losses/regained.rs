@@ -277,7 +277,7 @@ fn universe(store: &Store, tenant: &TenantId) -> anyhow::Result<Universe> {
 #[expect(clippy::wildcard_enum_match_arm, reason = "a command for all tenants locks or deactivates")]
 fn restricted_by(change: &Change) -> Vec<Subject> {
     let mut targets = Vec::new();
-    if let Ok(portcullis_machine::Outcome::Offboarded(ended)) = &change.result {
+    if let Some(ended) = change.result.as_ref().ok().and_then(portcullis_machine::Outcome::offboarded) {
         targets.push(Subject::Object(ended.deactivation.subject.clone()));
     }
     for effect in &change.effects {

@@ -141,7 +141,9 @@ impl<'a> Copy<'a> {
         self.tuples =
             read_all(&first, &self.skipped, async |request| Ok(self.client.openfga().read(request).await?)).await?.0;
         self.copy_models().await?;
-        let mut changes: BTreeMap<_, _> = self.tuples.keys().map(|relationship| (relationship.clone(), None)).collect();
+        // What an offboarding kept is no drift.
+        let unmarked = self.tuples.iter().filter(|(_, qualifier)| !qualifier.is_kept());
+        let mut changes: BTreeMap<_, _> = unmarked.map(|(relationship, _)| (relationship.clone(), None)).collect();
         changes.extend(wanted.into_iter().map(|(relationship, qualifier)| (relationship, Some(qualifier))));
         self.apply(changes).await?;
         self.copy_assertions().await

@@ -166,6 +166,10 @@ async fn compare(
     while let Some(message) = messages.try_next().await? {
         for text in message.relationships {
             let stored: Tuple = text.parse()?;
+            // What an offboarding kept counts as absent, but is no drift.
+            if stored.qualifier.is_kept() && wanted.get(&stored.relationship) != Some(&stored.qualifier) {
+                continue;
+            }
             count += 1;
             match wanted.remove(&stored.relationship) {
                 Some(qualifier) if qualifier == stored.qualifier => {}

@@ -19,6 +19,7 @@ use portcullis_machine::command::{Links, Update};
 use portcullis_machine::removal::Force;
 use portcullis_machine::{Command, Impact, Touch};
 use portcullis_model::{GroupId, Object, Relationship, Subject, TenantId, Tuple};
+use portcullis_schema::{Schema, is_container_link};
 use serde_json::Value;
 use v1::read_records_request::From;
 
@@ -48,6 +49,7 @@ pub(super) struct History {
     pub(super) locks_added: usize,
     /// Whether the tenant had a lock of any age when the run began.
     has_locks: bool,
+    schemas: Vec<Schema>,
     group: Option<GroupId>,
     next_index: u64,
 }
@@ -96,6 +98,7 @@ impl History {
             locks: BTreeMap::new(),
             locks_added: 0,
             has_locks: !all_locks.is_empty(),
+            schemas: schema::all_stored(client, global).await?,
             group,
             next_index: index + 1,
         };
@@ -126,12 +129,7 @@ impl History {
 
     /// Names each step that is left out although it may take access, and fails if the plan may also give access. A plan that passes
     /// allows no more than the present state does, or no more than the whole undo would.
-    pub(super) async fn check_left_out(
-        &self,
-        client: &Client,
-        global: &Global,
-        access: &Comparison,
-    ) -> anyhow::Result<()> {
+    pub(super) async fn check_left_out(&self, client: &Client, access: &Comparison) -> anyhow::Result<()> {
         let is_missing =
             |item: &&Item| matches!(item.status, Status::LeftOut(_)) && !item.step.update().is_some_and(has_expired);
         let missing: Vec<&Step> = self.items.iter().filter(is_missing).map(|item| &item.step).collect();
@@ -154,10 +152,9 @@ impl History {
             && !access.not_compared.iter().any(|what| what == crate::command::configuration::access::OLDER_MODELS)
             && access.conditional == 0
             && access.changes.iter().all(|change| change.after < change.before);
-        let schemas = schema::all_stored(client, global).await?;
         let is_safe = |(step, impact): (&&Step, Impact)| {
             matches!(impact, Impact::Takes | Impact::None)
-                || (gives_nothing && step.update().is_some_and(|it| update_plan::lifts_no_ban(&schemas, it)))
+                || (gives_nothing && step.update().is_some_and(|it| update_plan::lifts_no_ban(&self.schemas, it)))
         };
         ensure!(
             planned.iter().zip(impacts(client, &planned).await?).all(is_safe),
@@ -358,7 +355,14 @@ impl History {
             if it.filter.subject.as_ref().is_some_and(|subject| subject.relation.is_none()));
         for item in matched {
             let is_userset = |update: &Update| matches!(update.relationship().subject, Subject::Userset { .. });
-            let is_certain = is_whole && !(is_ambiguous && item.step.update().is_some_and(is_userset));
+            let may_be_kept = |update: &Update| {
+                let link = update.relationship();
+                matches!(command, Command::OffboardSubject(_))
+                    && (is_container_link(&self.schemas, link)
+                        || !update_plan::lifts_no_ban(&self.schemas, &Update::Delete(link.clone())))
+            };
+            let is_certain =
+                is_whole && !item.step.update().is_some_and(|it| (is_ambiguous && is_userset(it)) || may_be_kept(it));
             item.rule_out(format!("{by} {} have removed it", if is_certain { "would" } else { "might" }), is_certain);
         }
     }

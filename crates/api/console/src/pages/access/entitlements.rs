@@ -12,7 +12,6 @@ use super::roles::{changed_meanwhile, some, unchanged};
 use super::{ENTITLEMENTS, confirmation, listing, name_link, needs, reason_field, record_link, record_url, written};
 use crate::pages::parameters::number;
 use crate::ui::{self, Tone};
-use crate::warnings::{self, Change};
 use crate::{Context, Outcome, Page, wording};
 
 const SAVE: &str = "/ui/access/entitlement";
@@ -116,7 +115,6 @@ pub(super) async fn save(cx: &Context) -> Outcome {
     let tenant = cx.tenant.clone();
     let options = Some(cx.options());
     let url = record_url(cx, "entitlement", &new.id);
-    let granted = [new.clone().into()];
     let (what, position, warnings) = if let Some(revision) = number(cx, "revision")? {
         return Box::pin(preview(cx, &new, revision)).await;
     } else if paths.is_empty() {
@@ -132,11 +130,7 @@ pub(super) async fn save(cx: &Context) -> Outcome {
     };
     let warnings: Vec<String> =
         warnings.iter().map(|warning| format!(" Warning: {}.", wording::reworded(warning))).collect();
-    let found = warnings::find(cx, Change::Grants(&granted)).await;
-    Ok(warnings::add_to(
-        written(url, &format!("{what} the entitlement.{}", warnings.concat()), position.as_ref()),
-        &found,
-    ))
+    Ok(written(url, &format!("{what} the entitlement.{}", warnings.concat()), position.as_ref()))
 }
 
 /// Identifies the stored settings. The revision of the last change cannot, because a move of the tenant renumbers it.

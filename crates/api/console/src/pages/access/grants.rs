@@ -13,7 +13,7 @@ use super::{
 };
 use crate::pages::approvals::card;
 use crate::ui::{self, Tone};
-use crate::warnings::{self, Change};
+use crate::warnings;
 use crate::{Context, Outcome, Page, times};
 
 /// How long ago a start may be, so that a form which was filled in slowly is still accepted.
@@ -194,11 +194,9 @@ pub(super) async fn create(cx: &Context) -> Outcome {
         ..Default::default()
     };
     let created = cx.service.create_grant(cx.request(message)).await?;
-    let grant = created.grant.unwrap_or_default();
-    let id = grant.id.clone();
-    let found = warnings::find(cx, Change::Grants(&[grant.into()])).await;
+    let id = created.grant.unwrap_or_default().id;
     let next = if cx.may("read") { record_url(cx, "grant", &id) } else { cx.url("/ui/access/grant/new", &[]) };
-    Ok(warnings::add_to(written(next, &format!("Created grant {id}."), created.position.as_ref()), &found))
+    Ok(warnings::add_to(written(next, &format!("Created grant {id}."), created.position.as_ref()), &created.warnings))
 }
 
 /// Returns the start of a new grant. A mistyped date must not give access at once.

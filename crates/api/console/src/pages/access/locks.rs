@@ -109,7 +109,7 @@ pub(super) async fn preview(cx: &Context) -> Outcome {
                 Ok(None) => {},
                 Ok(Some(subject)) => {
                     (ui::notice(Tone::Warn, &effect(&subject)))
-                    (warnings::notices(&warnings::find(cx, Change::Lock(target)).await))
+                    (warnings::notices(&warnings::preview(cx, None, Change::Lock(target)).await))
                     (coverage::near_misses(cx, target, false).await)
                     (related::cards(cx, &subject, false).await?.unwrap_or_else(related::nothing))
                     @if cx.may("revoke") { (confirmation(cx, "/ui/access/lock", &fields, "Lock", &about(cx, target))) }
@@ -151,7 +151,7 @@ pub(super) async fn create(cx: &Context) -> Outcome {
     let began = Instant::now();
     let created = cx.service.create_lock(cx.request(message)).await?;
     let reply = written(about(cx, target), &format!("Locked {target} in {}.", took(began)), created.position.as_ref());
-    let reply = warnings::add_to(reply, &warnings::find(cx, Change::Lock(target)).await);
+    let reply = warnings::add_to(reply, &created.warnings);
     Ok(coverage::add_to(reply, coverage::read(cx, target, false).await))
 }
 

@@ -60,10 +60,8 @@ pub(super) fn notice(cx: &Context, one: &v1::Deactivation) -> Html {
 }
 
 fn lift(cx: &Context, subject: &str) -> Html {
-    let question = format!(
-        "Reactivate {subject}? Its remaining grants and relationships apply again, as do wildcards. Removed memberships do \
-         not return, nor do bans through those groups. To keep such a ban, lock the subject until you restore them."
-    );
+    let question =
+        format!("Reactivate {subject}? Its remaining grants and relationships apply again, as do wildcards.");
     let fields = html! { (ui::hidden("subject", subject)) (reason_field()) };
     html! { @if cx.may("grant") { (ui::confirm(cx, "/ui/access/reactivate", "Reactivate", &question, &fields, Tone::Warn)) } }
 }
@@ -152,22 +150,8 @@ pub(super) async fn offboard(cx: &Context) -> Outcome {
         ));
     }
     let message = format!("Offboarded {subject} in {}, and ended {ended}.", took(began));
-    if let Some(kept) = kept_relationship(cx, subject).await {
-        let message = format!(
-            "{message} Relationships such as {kept} remain, because a lock applies through them. Offboarding does \
-             not close what the subject contains: delete those objects before you remove the lock."
-        );
-        return Ok(Reply::Redirect(about(cx, subject), Tone::Warn, message));
-    }
     let reply = written(about(cx, subject), &message, done.position.as_ref());
     Ok(if ends_nothing(&done) { coverage::add_to(reply, coverage::read(cx, subject, true).await) } else { reply })
-}
-
-async fn kept_relationship(cx: &Context, subject: &str) -> Option<String> {
-    let filter = Some(v1::RelationshipFilter { subject: subject.to_owned(), ..Default::default() });
-    let message =
-        v1::ReadRelationshipsRequest { tenant: cx.tenant.clone(), filter, page_size: 1, ..Default::default() };
-    Box::pin(cx.service.read_relationships(cx.request(message))).await.ok()?.relationships.pop()
 }
 
 fn ends_nothing(offboarding: &v1::OffboardSubjectResponse) -> bool {
@@ -187,6 +171,7 @@ fn effect(item: &v1::OffboardedItem) -> &'static str {
         OffboardedKind::Grant if item.tenant == "system" => "Right is revoked",
         OffboardedKind::Grant => "Grant is revoked",
         OffboardedKind::Relationship => "Relationship is deleted",
+        OffboardedKind::Kept => "Relationship is kept for its ban or lock, and gives no access",
         OffboardedKind::Request => "Request is cancelled",
         OffboardedKind::Approval => "Approval is removed",
         OffboardedKind::ApiKey => "API key is revoked",

@@ -120,8 +120,7 @@ pub(super) async fn save(cx: &Context) -> Outcome {
         let message =
             v1::CreateRoleRequest { tenant, id, permissions, inherits, elevated_only, options: Some(options) };
         let created = Box::pin(cx.service.create_role(cx.request(message))).await?;
-        let found = warnings::find(cx, Change::Role(&created.role.unwrap_or_default())).await;
-        return Ok(warnings::add_to(written(url, "Created the role.", created.position.as_ref()), &found));
+        return Ok(warnings::add_to(written(url, "Created the role.", created.position.as_ref()), &created.warnings));
     };
     if cx.param("confirmed").is_empty() {
         let role =
@@ -188,7 +187,7 @@ async fn preview(cx: &Context, new: &v1::Role) -> Outcome {
     let body = html! {
         div.stack {
             (ui::card("Changes", &ui::facts(&changes)))
-            (warnings::notices(&warnings::find(cx, Change::Role(new)).await))
+            (warnings::notices(&warnings::preview(cx, None, Change::Role(new)).await))
             (ui::card("Affected grants", &affected))
             (confirmation(cx, SAVE, &fields, "Update role", &record_url(cx, "role", &new.id)))
         }

@@ -186,7 +186,7 @@ fn grant(statement: &Statement) -> Option<Vertex> {
     };
     let effect = match flaw {
         None => Effect::Allows,
-        Some(Flaw::Lacks(_)) => Effect::Fails,
+        Some(Flaw::Lacks(_) | Flaw::Banned(_)) => Effect::Fails,
         Some(Flaw::MayHaveEnded | Flaw::Uncertain(_)) => Effect::Depends,
     };
     let notes =

@@ -5,7 +5,7 @@
 
 use futures::future::BoxFuture;
 use portcullis_consensus::{ReadWatermark, View};
-use portcullis_eval::{self as eval, Bounds, Budget};
+use portcullis_eval::{self as eval, Bounds, Budget, Snapshot};
 use portcullis_machine::{NotSuspended, Precondition, key_object};
 use portcullis_model::{Actor, Contextual, KeyId, Object, Right, Subject, TenantId, Timestamp, Verified};
 use tokio::time::Instant;
@@ -42,9 +42,9 @@ impl<'a> Holder<'a> {
     }
 
     /// Returns whether the holder or its key is deactivated.
-    fn deactivated(&self, read_context: &ReadContext<'_>, tenant: &TenantId) -> Bounds {
-        let key = self.key.map_or(Bounds::NO, |id| read_context.deactivated(tenant, &key_object(id)));
-        read_context.deactivated(tenant, self.subject).or(key)
+    fn deactivated(&self, node: &crate::Node, read_context: &ReadContext<'_>, tenant: &TenantId) -> Bounds {
+        let key = self.key.map_or(Bounds::NO, |id| read_context.deactivated(node, tenant, &key_object(id)));
+        read_context.deactivated(node, tenant, self.subject).or(key)
     }
 
     /// Returns whether a restriction on this object names the holder or its key.
@@ -210,7 +210,10 @@ impl<'n> Auth<'n> {
                 // Membership of a locked group can depend on the time, so it is evaluated even if nothing was written.
                 self.locked(&read_context(), tenant, &holder, &|| false).is_ok_and(|locked| !locked.upper)
             } else {
-                !view.may_revoke(counted, tenant) || !holder.deactivated(&read_context(), tenant).upper
+                let may_end =
+                    view.state.resident.tenant(tenant).is_some_and(|it| it.contract_end(holder.subject).is_some());
+                !(may_end || view.may_revoke(counted, tenant))
+                    || !holder.deactivated(self.node, &read_context(), tenant).upper
             }
         })
     }
@@ -223,7 +226,7 @@ impl<'n> Auth<'n> {
             if holder.is_lockable {
                 self.locked(read_context, tenant, &holder, &|| false).is_ok_and(|locked| !locked.upper)
             } else {
-                !holder.deactivated(read_context, tenant).upper
+                !holder.deactivated(self.node, read_context, tenant).upper
             }
         };
         *is_exempt
@@ -401,8 +404,8 @@ impl<'n> Auth<'n> {
             return Ok(false);
         }
         let evaluate = |read_context: &ReadContext<'_>| {
-            let may_be_named = read_context.may_restrict_by_name(tenant, holder.subject)
-                || holder.key.is_some_and(|id| read_context.may_restrict_by_name(tenant, &key_object(id)));
+            let may_be_named = read_context.may_restrict_by_name(self.node, tenant, holder.subject)
+                || holder.key.is_some_and(|id| read_context.may_restrict_by_name(self.node, tenant, &key_object(id)));
             Ok(Evaluated { value: !may_be_named, allows: !may_be_named })
         };
         if self.node.checks().decide(Freshness::Linearizable, tenant, deadline, evaluate).await?.0 {
@@ -421,6 +424,9 @@ impl<'n> Auth<'n> {
         let source = self.node.reads().tenant_rows(tenant, deadline).await?.into();
         let locks = self.node.reads().locks(&source, tenant, None, usize::MAX)?.found.items;
         let mut is_named = locks.iter().any(|lock| holder.is_named(lock.target.as_subject()));
+        let contract_end =
+            self.node.reader.view().resident.tenant(tenant).and_then(|it| it.contract_end(holder.subject));
+        is_named |= contract_end.is_some_and(|end| self.node.wall().latest() >= end);
         for name in [holder.subject.clone()].into_iter().chain(holder.key.map(key_object)) {
             is_named |= self.node.reads().deactivation(&source, tenant, &name)?.found.is_some();
         }
@@ -436,10 +442,13 @@ impl<'n> Auth<'n> {
     ) -> Result<bool, DecideError> {
         // Without a lease, the version is fresh for all tenants, and another read would cost a round trip to the leader.
         if served.counted.is_none() && served.overtaken.is_none() {
-            return Ok(holder.deactivated(&ReadContext::served(served), tenant).upper);
+            return Ok(holder.deactivated(self.node, &ReadContext::served(served), tenant).upper);
         }
         let evaluate = |read_context: &ReadContext<'_>| {
-            let value = holder.deactivated(read_context, tenant).decided().ok_or(CheckError::Undecided)?;
+            let deactivated = holder.deactivated(self.node, read_context, tenant);
+            // A contract that may have ended counts as ended.
+            let value = if read_context.is_certain() { Some(deactivated.upper) } else { deactivated.decided() };
+            let value = value.ok_or(CheckError::Undecided)?;
             Ok(Evaluated { value, allows: !value })
         };
         Ok(self.node.checks().decide(Freshness::Linearizable, tenant, deadline, evaluate).await?.0)
@@ -479,7 +488,7 @@ impl<'n> Auth<'n> {
         let Holder { subject, groups, key, .. } = holder;
         let is_beyond_locks = |object: &Object| read_context.is_beyond_locks(tenant, object);
         if is_beyond_locks(subject) && key.is_none_or(|id| is_beyond_locks(&key_object(id))) {
-            return Ok(holder.deactivated(read_context, tenant));
+            return Ok(holder.deactivated(self.node, read_context, tenant));
         }
         let (stored, overlay) = read_context.tenant(tenant)?;
         let extended =

@@ -197,7 +197,7 @@ impl Checks<'_> {
     async fn skip_unrelated_changes(self, guard: &mut LookupGuard, mut reached: Revision) -> Result<(), DecideError> {
         let Some(dependencies) = &guard.dependencies else { return Ok(()) };
         let is_related = |effect: &Effect| {
-            concerned(effect) == Some(&guard.request.tenant)
+            (concerned(effect) == Some(&guard.request.tenant) || effect.changes_rules())
                 && (matches!(effect, Effect::DropTenant(_) | Effect::Import { .. }) || matters(dependencies, effect))
         };
         loop {

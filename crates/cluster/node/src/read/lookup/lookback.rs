@@ -302,7 +302,8 @@ impl Checks<'_> {
     /// Advances to the version after a change, and returns whether the result may differ there.
     async fn follow(self, lookback: &mut Lookback, change: &Change) -> Result<bool, LookbackError> {
         let Lookback { tenant, view, basis, deadline, .. } = lookback;
-        let effects = || change.effects.iter().filter(|effect| concerned(effect) == Some(tenant));
+        let effects =
+            || change.effects.iter().filter(|effect| concerned(effect) == Some(tenant) || effect.changes_rules());
         if effects().next().is_none() {
             return Ok(false);
         }
@@ -414,14 +415,17 @@ fn exactly(time: Timestamp) -> Clock {
 
 /// Returns whether an effect may change a result that has this basis.
 pub(super) fn matters(basis: &DependencySet, effect: &Effect) -> bool {
-    effect.item().is_some_and(|(_, item)| match item {
-        Item::Relationship(relationship, _) => basis.holds(&relationship.resource),
-        Item::Grant(grant) => basis.holds(&grant.scope),
-        Item::Role(..) | Item::Schema(_) | Item::Lock(..) => true,
-        Item::Import(progress) => !progress.is_incomplete(),
-        Item::Deactivation(subject, _) | Item::Risk(subject, _) => basis.is_about(subject),
-        Item::Request(_) | Item::ElevatedOnly | Item::Alert(_) | Item::TenantDeleted | Item::Moved => false,
-    })
+    effect.changes_rules()
+        || effect.item().is_some_and(|(_, item)| match item {
+            Item::Relationship(relationship, _) => basis.holds(&relationship.resource),
+            Item::Grant(grant) => basis.holds(&grant.scope),
+            Item::Role(..) | Item::Schema(_) | Item::Lock(..) => true,
+            Item::Import(progress) => !progress.is_incomplete(),
+            Item::Deactivation(subject, _) | Item::Contract(subject) | Item::Risk(subject, _) => {
+                basis.is_about(subject)
+            }
+            Item::Request(_) | Item::ElevatedOnly | Item::Alert(_) | Item::TenantDeleted | Item::Moved => false,
+        })
 }
 
 /// Converts a lookup result to a subject and its access, without the path.

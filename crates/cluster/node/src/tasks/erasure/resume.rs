@@ -173,6 +173,11 @@ impl History<'_> {
         step: ErasureStep,
         lifts_until: Option<Timestamp>,
     ) -> Result<Option<Erasing>, ResumeError> {
+        for (tenant, deletion) in step.deletions {
+            let writes = self.node.writes();
+            let request = WriteRequest { tenant, ..writes.internal_write_request(deletion) };
+            ErasureStep::may_go_on(writes.write(request, deadline()).await)?;
+        }
         for (tenant, subject) in step.reactivations {
             self.reactivate(tenant, &subject, lifts_until).await?;
         }
@@ -193,26 +198,23 @@ impl History<'_> {
             return Err(ResumeError::InUse);
         }
         let request = writes.internal_write_request(ReactivateSubject { subject: subject.clone() });
-        match writes.write(WriteRequest { tenant, ..request }, deadline()).await {
-            Err(error) if !ErasureStep::may_skip_reactivation(&error) => Err(error.into()),
-            Ok(_) | Err(_) => Ok(()),
-        }
+        Ok(ErasureStep::may_go_on(writes.write(WriteRequest { tenant, ..request }, deadline()).await)?)
     }
 }
 
 impl ErasureStep {
-    /// Returns whether an erasure goes on after a reactivation has failed. The deactivation of an inactive SCIM user waits for the
-    /// next scan, after this one has deleted the user.
-    pub fn may_skip_reactivation(error: &WriteError) -> bool {
-        matches!(
-            error,
-            WriteError::Refused {
-                refusal: Refusal::DeactivationMissing(_)
-                    | Refusal::TenantMissing(_)
-                    | Refusal::Idp(idp::Refusal::Inactive(_)),
+    /// Returns the error of a deletion or a reactivation, unless the erasure goes on after it. The deactivation of an inactive SCIM
+    /// user waits for the next scan, after this one has deleted the user.
+    pub fn may_go_on<T>(written: Result<T, WriteError>) -> Result<(), WriteError> {
+        match written {
+            Ok(_)
+            | Err(WriteError::Refused {
+                refusal:
+                    Refusal::DeactivationMissing(_) | Refusal::TenantMissing(_) | Refusal::Idp(idp::Refusal::Inactive(_)),
                 ..
-            }
-        )
+            }) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use portcullis_eval::{
 };
 use portcullis_model::{
     GrantId, Lock, Object, Permission, PermissionName, PermissionPattern, Qualifier, Relationship, Role, RoleId,
-    TypeName,
+    Timestamp, TypeName,
 };
 
 use super::{ContextualEdge, TenantOverlay};
@@ -60,7 +60,10 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
         let removed = &self.overlay.removed;
         // Writing a relationship again replaces its caveat. Under `.all`, one that fails is not outweighed by the added edge.
         let may_lose_caveat = qualifier.is_some_and(|key| {
-            self.overlay.added.replacing.contains(&(subject, userset)) && self.rows.qualifier(key).caveat.is_some()
+            let (stored, added) = (self.rows.qualifier(key), &self.overlay.added);
+            // Even a creation replaces a relationship that an offboarding kept.
+            let replacing = if stored.is_kept() { &added.up } else { &added.replacing };
+            stored.caveat.is_some() && replacing.contains(&(subject, userset))
         });
         // Filters are tested last: they match on names, which costs formatting and parsing for each edge.
         let is_uncertain = may_lose_caveat
@@ -74,11 +77,11 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
 
     /// Whether adding the relationship changes nothing, because it holds unconditionally, or stays as it is stored.
     fn is_known(&self, userset: NodeKey, subject: NodeKey) -> bool {
-        let stays = || {
+        let stays = |edge: Edge| {
             !self.overlay.added.replacing.contains(&(subject, userset))
-                && self.certainty(subject, userset, None) == Bounds::YES
+                && self.certainty(subject, userset, edge.qualifier) == Bounds::YES
         };
-        self.rows.between(userset, subject).any(|edge| edge.qualifier.is_none() || stays())
+        self.rows.between(userset, subject).any(|edge| edge.qualifier.is_none() || stays(edge))
     }
 
     /// Whether a contextual tuple makes an object a member in place of this edge.
@@ -355,6 +358,15 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
 
     fn scored(&self) -> impl Iterator<Item = &Object> {
         self.rows.scored().chain(&self.overlay.risks)
+    }
+
+    fn has_old_rules(&self) -> bool {
+        self.rows.has_old_rules()
+    }
+
+    fn contract_end(&self, subject: &Object) -> Option<Timestamp> {
+        // A pending change to the contract makes the subject's deactivation uncertain instead.
+        self.rows.contract_end(subject).filter(|_| !self.overlay.deactivations.contains(subject))
     }
 
     fn has_locks(&self) -> bool {

@@ -69,7 +69,10 @@ impl Batch<'_> {
         for key in rows.iter().map(|row| Key::read(row)).filter(|key| key.begins_with(&group)) {
             let Some(old) = self.reads.raw(&key)?.map(Cow::into_owned) else { continue };
             match self.reads.erasure_action(&erasure, key.as_bytes(), &old)? {
-                ErasureAction::Stays | ErasureAction::InUse(_) | ErasureAction::Reactivate(_) => {}
+                ErasureAction::Stays
+                | ErasureAction::InUse(_)
+                | ErasureAction::Reactivate(_)
+                | ErasureAction::Unkeep(..) => {}
                 ErasureAction::Goes => self.remove(&key, &old)?,
                 ErasureAction::Becomes(renamed, new) => {
                     self.rename(&key, &old, renamed, new)?;

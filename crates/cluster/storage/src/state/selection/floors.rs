@@ -23,24 +23,32 @@ pub(in crate::state) struct ScanFloors(Mutex<VecDeque<Floor>>);
 struct Floor {
     tenant: TenantId,
     filter: TupleFilter,
+    /// Whether relationships that an offboarding kept may sort before it.
+    skips_kept: bool,
     suffix: Vec<u8>,
 }
 
 impl ScanFloors {
     /// Returns the key suffix at which a scan for the filter can start.
-    pub(in crate::state) fn get(&self, tenant: &TenantId, filter: &TupleFilter) -> Vec<u8> {
+    pub(in crate::state) fn get(&self, tenant: &TenantId, filter: &TupleFilter, skips_kept: bool) -> Vec<u8> {
         let floors = self.lock();
         let floor = floors.iter().find(|floor| floor.tenant == *tenant && floor.filter == *filter);
-        floor.map_or_default(|floor| floor.suffix.clone())
+        floor.filter(|floor| skips_kept || !floor.skips_kept).map_or_default(|floor| floor.suffix.clone())
     }
 
     /// Records the first match of a filter, or that it has none.
-    pub(in crate::state) fn set(&self, tenant: &TenantId, filter: &TupleFilter, first: Option<&Relationship>) {
+    pub(in crate::state) fn set(
+        &self,
+        tenant: &TenantId,
+        filter: &TupleFilter,
+        skips_kept: bool,
+        first: Option<&Relationship>,
+    ) {
         // Keys are text, so `u8::MAX` sorts after all of them.
         let suffix = first.map_or_else(|| vec![u8::MAX], |first| Order::of_commands(filter).suffix(first));
         let mut floors = self.lock();
         floors.retain(|floor| floor.tenant != *tenant || floor.filter != *filter);
-        floors.push_front(Floor { tenant: tenant.clone(), filter: filter.clone(), suffix });
+        floors.push_front(Floor { tenant: tenant.clone(), filter: filter.clone(), skips_kept, suffix });
         floors.truncate(FILTERS_MAX);
     }
 

@@ -11,7 +11,7 @@ use portcullis_eval::{
     Bounds, Edge, GrantHandle, GrantRow, LockHandle, LockRow, NodeKey, ObjectKey, Program, QualifierKey, RelationKey,
     RoleKey, Scored, Snapshot, TypeKey,
 };
-use portcullis_model::{GrantId, Lock, Object, PermissionName, Qualifier, Role, RoleId, TypeName};
+use portcullis_model::{GrantId, Lock, Object, PermissionName, Qualifier, Role, RoleId, Timestamp, TypeName};
 use portcullis_schema::{AllowedSubject, Schema};
 
 use super::Spilled;
@@ -138,10 +138,20 @@ impl<'a> Reading<'a> {
     }
 
     /// Converts a by-subject row to an edge. Returns `None` if the row was written after the version.
-    fn upward(&self, subject: NodeKey, relation: RelationKey, rest: &[u8]) -> Result<Option<Edge>, StoreError> {
+    fn upward(
+        &self,
+        subject: NodeKey,
+        relation: RelationKey,
+        rest: &[u8],
+        mark: &[u8],
+    ) -> Result<Option<Edge>, StoreError> {
         let object = text(rest).and_then(|object| self.interner.object(object));
         let node = NodeKey { relation, object: object.ok_or_else(|| damaged(rest))? };
-        if self.of.past.is_none() && !self.of.index.has_model() && !kinds::may_be_qualified(self.allowed(node)) {
+        if mark.is_empty()
+            && self.of.past.is_none()
+            && !self.of.index.has_model()
+            && !kinds::may_be_qualified(self.allowed(node))
+        {
             return Ok(Some(Edge { node, certainty: Bounds::YES, qualifier: None }));
         }
         // Only the by-resource row holds the qualifier and the revision.
@@ -219,7 +229,7 @@ impl Snapshot for Reading<'_> {
         let may_be = self.schema().is_none_or(|schema| kinds::may_be_in_any(schema, &relation_name, &name));
         let rows = may_be.then(|| {
             let prefix = self.by_subject.clone().text(&name).text(&relation_name);
-            self.scan(Range::after(prefix), move |rest, _| self.upward(subject, relation, rest))
+            self.scan(Range::after(prefix), move |rest, mark| self.upward(subject, relation, rest, mark))
         });
         rows.into_iter().flatten()
     }
@@ -283,6 +293,14 @@ impl Snapshot for Reading<'_> {
 
     fn scored(&self) -> impl Iterator<Item = &Object> {
         self.of.index.scored()
+    }
+
+    fn has_old_rules(&self) -> bool {
+        self.of.index.has_old_rules()
+    }
+
+    fn contract_end(&self, subject: &Object) -> Option<Timestamp> {
+        self.of.index.contract_end(subject)
     }
 
     fn has_locks(&self) -> bool {

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_lease::Configuration;
-use portcullis_machine::{Change, Read, State};
+use portcullis_machine::{Change, Read, State, since};
 use portcullis_model::{ClusterId, NodeId, Object, Region, Revision, TenantId, Timestamp, TrustBundle};
 
 use super::InUse;
+use crate::state::batch::Batch;
 use crate::state::erasure::{self, ErasureAction, Row};
 use crate::state::keys::{HISTORY_TAG, suffix};
 use crate::state::lineage::Lineage;
@@ -52,6 +53,8 @@ pub(crate) static PURGED: Single<Revision> = META.single("clean");
 
 pub(crate) static ID: Single<ClusterId> = CLUSTER.single("id");
 pub(crate) static VERSION: Single<u32> = CLUSTER.single("version");
+/// The revision from which checks follow the rules of [`since::BANS_AND_LOCKS`]. Checks at earlier ones do not.
+pub(crate) static RULES_SINCE: Single<Revision> = CLUSTER.single("rules-since");
 /// The time of the last command, in milliseconds.
 pub(crate) static STAMP: Single<i64> = CLUSTER.single("stamp");
 pub(crate) static LEASES: Single<Configuration> = CLUSTER.single("leases");
@@ -85,6 +88,16 @@ impl Reader {
             }
         }
         Ok(members)
+    }
+}
+
+impl Batch<'_> {
+    pub(super) fn put_version(&mut self, version: u32) -> Result<(), StoreError> {
+        if version >= since::BANS_AND_LOCKS && !self.reads.has(&RULES_SINCE, Global, ())? {
+            let revision = self.revision;
+            self.set(&RULES_SINCE, &revision)?;
+        }
+        self.set(&VERSION, &version)
     }
 }
 

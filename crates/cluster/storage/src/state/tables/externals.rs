@@ -3,16 +3,17 @@
 use portcullis_model::{External, Object, TenantId};
 
 use super::InUse;
+use crate::resident::Resident;
 use crate::state::batch::Batch;
 use crate::state::erasure::{ErasureAction, Row, rename_object_key};
-use crate::state::reads::StoreError;
+use crate::state::reads::{StoreError, decode};
 use crate::state::source::{Page, Source, TableReader};
 use crate::state::table::{Erase, Index, Kind, Table, tables};
 
 tables! {
     #[kept(Live)]
     EXTERNAL: Table<TenantId, Object, External> =
-        Table::new(0x6a, Kind::Versioned, Erase::With(erase)).key_renamed_by(rename_object_key);
+        Table::new(0x6a, Kind::Versioned, Erase::With(erase)).key_renamed_by(rename_object_key).loaded_by(load);
     #[kept(Live)]
     EXTERNAL_BY_SPONSOR: Index<(Object, Object)> = Table::index(0x6b);
 }
@@ -51,4 +52,13 @@ fn erase(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
         let is_theirs = [&external.subject, &external.sponsor].contains(&row.erasure.subject());
         is_theirs.then(|| InUse::External(row.tenant(), external.subject.clone()))
     })
+}
+
+pub(super) fn index(resident: &mut Resident, tenant: &TenantId, external: &External) {
+    resident.change(tenant, |index| _ = index.contracts.insert(external.subject.clone(), external.until));
+}
+
+fn load(resident: &mut Resident, tenant: &TenantId, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+    index(resident, tenant, &decode(key, value)?);
+    Ok(())
 }

@@ -13,7 +13,7 @@ use portcullis_model::{Label, Object, RelationName, Subject, TenantId, Timestamp
 
 use super::InUse;
 use super::deactivations::DEACTIVATION_OWNER;
-use super::relationships::{TUPLE, TUPLE_BY_SUBJECT};
+use super::relationships::{KEPT_MARK, TUPLE, TUPLE_BY_SUBJECT, qualifier};
 use crate::state::batch::Batch;
 use crate::state::erasure::{ErasureAction, Row};
 use crate::state::keys::{Key, texts};
@@ -108,6 +108,7 @@ impl LatestReader {
         Ok(self.endings(&SCIM_LOOKUP.under(self.rows.keys(), tenant, (kind, lookup)), None, usize::MAX)?.items)
     }
 
+    /// Lists a group's members. Here and below, a membership that an offboarding kept counts as absent.
     pub fn scim_members(
         &self,
         tenant: &TenantId,
@@ -117,7 +118,10 @@ impl LatestReader {
         max: usize,
     ) -> Result<Page<Subject>, StoreError> {
         let of_group = TUPLE.prefix(self.rows.keys(), tenant).text(group.object_type.as_str()).text(group.key.as_str());
-        self.endings(&of_group.text(relation.as_str()), after, max)
+        let prefix = of_group.text(relation.as_str());
+        self.rows.scan(&prefix, after, max, |key, value| {
+            (!qualifier(key, value)?.is_kept()).then(|| ending(key, prefix.as_bytes().len())).transpose()
+        })
     }
 
     pub fn scim_parents(
@@ -130,7 +134,10 @@ impl LatestReader {
         let of_member = TUPLE_BY_SUBJECT.prefix(self.rows.keys(), tenant).subject(member).text(relation.as_str());
         let skip = of_member.as_bytes().len();
         let prefix = of_member.beginning(object_type.as_str()).beginning(":");
-        Ok(self.rows.scan(&prefix, None, usize::MAX, |key, _| ending(key, skip).map(Some))?.items)
+        Ok(self
+            .rows
+            .scan(&prefix, None, usize::MAX, |key, mark| (mark != KEPT_MARK).then(|| ending(key, skip)).transpose())?
+            .items)
     }
 
     /// Lists the usersets of any type and relation that have `member` as a direct subject.
@@ -142,7 +149,10 @@ impl LatestReader {
         max: usize,
     ) -> Result<Page<Subject>, StoreError> {
         let prefix = TUPLE_BY_SUBJECT.prefix(self.rows.keys(), tenant).subject(member);
-        self.rows.scan(&prefix, after, max, |key, _| {
+        self.rows.scan(&prefix, after, max, |key, mark| {
+            if mark == KEPT_MARK {
+                return Ok(None);
+            }
             let parts = texts(key, prefix.as_bytes().len());
             let [relation, object] = parts[..] else { return Err(StoreError::malformed(key)) };
             format!("{object}#{relation}").parse::<Subject>().map(Some).map_err(|_| StoreError::malformed(key))

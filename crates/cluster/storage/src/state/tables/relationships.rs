@@ -25,6 +25,7 @@ tables! {
     #[kept(Live)]
     TUPLE: Table<TenantId, ByResource, Qualifier> =
         Table::new(0x30, Kind::Versioned, Erase::With(erase)).key_renamed_by(rename_key).metered(Meter::Relationship);
+    /// The value is [`KEPT_MARK`] or empty.
     #[kept(Live)]
     TUPLE_BY_SUBJECT: Index<BySubject> = Table::index(0x31);
     /// Earlier versions of relationships by subject. Each key ends with the lifetime of its history row.
@@ -37,6 +38,9 @@ tables! {
     SCHEMA: Table<TenantId, (), StoredSchema> =
         Table::new(0x32, Kind::Versioned, Erase::Skip).metered(Meter::Bytes).cached();
 }
+
+/// Tells a scan by subject that an offboarding kept the relationship, so that it need not read every qualifier.
+pub(crate) const KEPT_MARK: &[u8] = &[1];
 
 /// The number of matches from which a scan that names a resource or a subject records its floor.
 const FLOOR_MATCHES_MIN: usize = 100;
@@ -136,35 +140,35 @@ impl Reads {
         Ok(tuples)
     }
 
-    /// Returns up to `max` relationships that match `filter`, in order.
-    pub(crate) fn first_relationships(
+    /// Returns up to `max` tuples that match `filter`, in order, and optionally none that an offboarding kept.
+    pub(crate) fn first_tuples(
         &self,
         tenant: &TenantId,
         filter: &TupleFilter,
+        skips_kept: bool,
         max: usize,
-    ) -> Result<Vec<Relationship>, StoreError> {
+    ) -> Result<Vec<Tuple>, StoreError> {
         // A speculative state does not see all writes, because the replica changes beneath it.
         let owner = self.ahead.as_ref().filter(|ahead| ahead.resident.is_some());
         let (floors, cache) = owner.map(|owner| (&owner.floors, &owner.hot)).unzip();
-        let from = floors.map_or_default(|floors| floors.get(tenant, filter));
+        let from = floors.map_or_default(|floors| floors.get(tenant, filter, skips_kept));
         let index = &|| self.index_of(tenant);
-        let selection =
-            Selection { rows: self, tenant, filter, predicate: &|_| true, ignores_ids: false, index, cache };
-        let tuples = selection.first(Order::of_commands(filter), &from, max)?;
-        let mut found: Vec<Relationship> = tuples.into_iter().map(|tuple| tuple.relationship).collect();
+        let predicate = &|tuple: &Tuple| !(skips_kept && tuple.qualifier.is_kept());
+        let selection = Selection { rows: self, tenant, filter, predicate, ignores_ids: false, index, cache };
+        let mut found = selection.first(Order::of_commands(filter), &from, max)?;
         let is_named = filter.resource_key.is_some() || filter.subject.as_ref().is_some_and(|one| one.which.is_some());
         if let Some(floors) = floors
             && max > 0
             && (!is_named || found.len() >= FLOOR_MATCHES_MIN)
         {
-            floors.set(tenant, filter, found.first());
+            floors.set(tenant, filter, skips_kept, found.first().map(|tuple| &tuple.relationship));
         }
         found.sort();
         Ok(found)
     }
 
     /// Returns a tenant's in-memory index as of the last change, if this reader maintains one.
-    fn index_of(&self, tenant: &TenantId) -> Option<Arc<TenantIndex>> {
+    pub(in crate::state) fn index_of(&self, tenant: &TenantId) -> Option<Arc<TenantIndex>> {
         self.ahead.as_ref()?.resident.as_ref()?.tenant(tenant).cloned()
     }
 
@@ -245,12 +249,12 @@ impl WriterState {
 
 impl Batch<'_> {
     pub(super) fn put_relationship(&mut self, tenant: &TenantId, new: &Relationship) -> Result<(), StoreError> {
-        self.write_tuple(tenant, new, Some((row::encode(self.revision, &()), None)))
+        self.write_tuple(tenant, new, Some((row::encode(self.revision, &()), &Qualifier::default())))
     }
 
     pub(super) fn put_tuple(&mut self, tenant: &TenantId, tuple: &Tuple) -> Result<(), StoreError> {
         let Tuple { relationship, qualifier } = tuple;
-        self.write_tuple(tenant, relationship, Some((row::encode(self.revision, qualifier), qualifier.expires)))
+        self.write_tuple(tenant, relationship, Some((row::encode(self.revision, qualifier), qualifier)))
     }
 
     /// Writes a relationship and its index entries, replacing any stored version. Deletes them if `new` is `None`.
@@ -258,7 +262,7 @@ impl Batch<'_> {
         &mut self,
         tenant: &TenantId,
         relationship: &Relationship,
-        new: Option<(Vec<u8>, Option<Timestamp>)>,
+        new: Option<(Vec<u8>, &Qualifier)>,
     ) -> Result<(), StoreError> {
         let keys = self.keys;
         let key = TUPLE.key(self.keys, tenant, relationship);
@@ -268,12 +272,13 @@ impl Batch<'_> {
         {
             self.index(TUPLE_DUE.key(keys, Global, (expired, tenant, relationship)), false);
         }
-        self.index(TUPLE_BY_SUBJECT.key(keys, tenant, relationship), new.is_some());
+        let (value, new) = new.unzip();
+        let mark = new.map(|new| if new.is_kept() { KEPT_MARK.to_vec() } else { Vec::new() });
+        self.write(TUPLE_BY_SUBJECT.key(keys, tenant, relationship), mark);
         if new.is_some() {
             self.ahead().floors.written(tenant, relationship);
         }
-        let (value, expires) = new.unzip();
-        if let Some(expires) = expires.flatten() {
+        if let Some(expires) = new.and_then(|new| new.expires) {
             self.index(TUPLE_DUE.key(keys, Global, (expires, tenant, relationship)), true);
         }
         self.replace(Some(tenant), &TUPLE.info, key, old.as_deref(), value)
@@ -339,7 +344,10 @@ pub(in crate::state) fn version_by_subject(version: &[u8]) -> Option<Key> {
 }
 
 fn erase(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
-    let relationship = whole_tuple(row.key, row.value)?.relationship;
+    let Tuple { relationship, qualifier } = whole_tuple(row.key, row.value)?;
+    if qualifier.is_kept() && row.is(&relationship.subject) {
+        return Ok(ErasureAction::Unkeep(row.tenant(), Box::new(relationship)));
+    }
     if row.is(&relationship.subject) || relationship.resource == *row.erasure.subject() {
         return Ok(ErasureAction::InUse(InUse::Relationship(row.tenant(), Box::new(relationship))));
     }

@@ -103,6 +103,12 @@ fn compare_tenant(ours: &impl State, theirs: &impl State, tenant: &TenantId) {
 /// Builds a reference snapshot directly from the in-memory state.
 fn plain(state: &Memory, tenant: &TenantId) -> Plain {
     let mut plain = Plain::default();
+    plain.has_old_rules = state.active_version().unwrap() < portcullis_machine::since::BANS_AND_LOCKS;
+    for subject in SUBJECTS.iter().filter_map(|subject| subject.parse().ok()) {
+        if let Some(external) = state.external(tenant, &subject).unwrap() {
+            plain.put(&Fact::Contract(subject, external.until));
+        }
+    }
     for role in ROLES.map(role) {
         if let Some(role) = state.role(tenant, &role).unwrap() {
             plain.put(&Fact::Role(role));

@@ -46,7 +46,11 @@ fn archived(script: &str) -> (Bench, Vec<ArchivedChange>) {
     bench.store.publish().unwrap();
     let (reader, subject) = (bench.store.reader(), "user:alice".parse().unwrap());
     let found = reader.named_in(&subject, None).unwrap();
-    if reader.cluster().unwrap().is_some() && found.in_use.is_empty() && found.deactivated_in.is_empty() {
+    if reader.cluster().unwrap().is_some()
+        && found.in_use.is_empty()
+        && found.deactivated_in.is_empty()
+        && found.kept.is_empty()
+    {
         erase(&mut bench, &subject);
         assert_eq!(reader.unpurged_erasure().unwrap(), None, "the originals contain the name");
     }

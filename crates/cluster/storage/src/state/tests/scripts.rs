@@ -13,6 +13,7 @@ use super::*;
 use crate::state::reads::Reads;
 use crate::state::store::ApplyError;
 use crate::state::tables::update_all;
+use portcullis_machine::elevation::Put;
 
 /// A store that script facts are written to. Scripts contain grants that no command could create, such as of a
 /// nonexistent role, so facts are written directly as effects.
@@ -45,6 +46,11 @@ impl World {
             Fact::Deactivation(subject) => {
                 let deactivation = portcullis_model::Deactivation { subject, ..crate::golden_tests::deactivation() };
                 Effect::PutDeactivation { tenant: tenant.clone(), deactivation: Box::new(deactivation) }
+            }
+            Fact::Contract(subject, until) => {
+                let external =
+                    portcullis_model::External { subject, until, ..crate::golden_tests::elevation::external() };
+                Effect::Elevation { tenant: tenant.clone(), put: Put::External(Box::new(external)) }
             }
             Fact::Risk(risk) => Effect::PutRisk { tenant: tenant.clone(), risk: Box::new(risk) },
             Fact::Schema(schema) => Effect::PutSchema {

@@ -22,7 +22,7 @@ fn a_branch_that_is_too_deep_never_changes_an_answer() {
                 errors.set(errors.get() + 1);
                 continue;
             }
-            let oracle = Oracle { schema: &schema, facts: &[], relationships: &relationships, subject };
+            let oracle = Oracle::new(&schema, &[], &relationships, subject);
             let is_locked = target.as_ref().is_some_and(|target| oracle.is_locked(&facts, target, resource));
             let expected = !is_locked && oracle.holds(resource, permission.as_str(), &mut Vec::new());
             prop_assert_eq!(checked.unwrap().bounds.decided(), Some(expected), "{:?}", query);

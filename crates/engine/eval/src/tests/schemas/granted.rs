@@ -10,7 +10,7 @@ use crate::script::{grant, role};
 use crate::tests::fixtures::{CLOCK, budget_for, load, runner};
 use crate::{Query, check, explain, permissions, trace};
 
-fn grants() -> impl Strategy<Value = Vec<Fact>> {
+pub(super) fn grants() -> impl Strategy<Value = Vec<Fact>> {
     let subjects = ["user:u0", "user:u1", "user:*", "group:g0#member", "group:g1#all", "folder:1#view"];
     let scopes = ["folder:0", "folder:1", "document:0", "document:1"];
     let one = (prop::sample::select(subjects.to_vec()), prop::sample::select(scopes.to_vec()));
@@ -42,11 +42,7 @@ fn granted_agrees_with_the_oracle() {
             questions().iter().filter(|(_, _, of)| of.object_type.as_str() == "document")
         {
             let holds = |facts: &[Fact]| {
-                Oracle { schema: &schema, facts, relationships: &relationships, subject }.holds(
-                    resource,
-                    "view",
-                    &mut Vec::new(),
-                )
+                Oracle::new(&schema, facts, &relationships, subject).holds(resource, "view", &mut Vec::new())
             };
             let (expected, without) = (holds(&facts), holds(earlier));
             let query = Query { subject, permission, resource };

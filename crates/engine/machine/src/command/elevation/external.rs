@@ -1,7 +1,7 @@
 //! External subjects: each has a sponsor, and a contract whose end caps all its grants.
 //!
-//! INVARIANT: no live grant to an external subject outlasts its contract. Access through a group belongs to the group,
-//! and lasts as long as the membership.
+//! INVARIANT: no live grant to an external subject outlasts its contract. From its end on, checks treat the subject as
+//! deactivated, which also ends its access through groups.
 
 use portcullis_model::{External, Grant, GrantFilter, Object, Subject, TenantId, Timestamp, Window, limit};
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,7 @@ pub struct ChangeContract {
     pub until: Option<Timestamp>,
 }
 
-/// Unregisters an external subject. Its grants are unchanged.
+/// Unregisters an external subject, so that its contract's end no longer denies it. Its grants are unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveExternal {
     pub subject: Object,
@@ -42,7 +42,7 @@ fn of(subject: &Object) -> GrantFilter {
 }
 
 fn write_set(tenant: &TenantId, subject: &Object) -> WriteSet {
-    let touch = vec![Touch::Grants(tenant.clone(), of(subject))];
+    let touch = vec![Touch::Grants(tenant.clone(), of(subject)), Touch::Deactivation(tenant.clone(), subject.clone())];
     WriteSet { may_add: touch.clone(), may_remove: touch }
 }
 
@@ -94,10 +94,8 @@ impl ChangeContract {
 }
 
 impl RemoveExternal {
-    /// Empty, because no access changes.
-    #[expect(clippy::unused_self, reason = "every command has this method")]
-    pub(super) fn write_set(&self, _: &TenantId) -> WriteSet {
-        WriteSet::default()
+    pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
+        WriteSet { may_add: vec![Touch::Deactivation(tenant.clone(), self.subject.clone())], may_remove: Vec::new() }
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {

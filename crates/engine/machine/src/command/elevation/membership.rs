@@ -11,7 +11,7 @@ use portcullis_model::{
 
 use super::Refusal;
 use crate::command::Stop;
-use crate::membership::{Bound, Graph};
+use crate::membership::Graph;
 use crate::{Read, State};
 
 /// The group membership relation in a tenant without a schema.
@@ -91,8 +91,10 @@ pub fn memberships<S: State>(
     clock: Clock,
     named: &dyn Fn() -> Read<BTreeSet<Subject>>,
 ) -> Read<Memberships> {
-    // In a store, a relationship alone does not make a member.
-    if !state.schema(tenant)?.is_some_and(|schema| schema.is_model()) {
+    // In a store, and in a locked group, a relationship alone does not make a member.
+    if !state.schema(tenant)?.is_some_and(|schema| schema.is_model())
+        && state.locks(tenant)?.first_on_object().is_none()
+    {
         match Memberships::of(state, tenant, who, clock) {
             Ok(found) => return Ok(found),
             Err(Stop::Unreadable(unreadable)) => return Err(unreadable),
@@ -102,7 +104,7 @@ pub fn memberships<S: State>(
     let graph = Graph::new(state, tenant, clock)?;
     let mut found = BTreeSet::from([Subject::Object(who.clone())]);
     for target in named()? {
-        if graph.is_member(who, &target, Bound::Lower)? {
+        if graph.admits(who, [&target])? {
             found.insert(target);
         }
     }

@@ -58,7 +58,7 @@ impl<S: State> Right<'_, '_, S> {
         for scope in std::iter::once(self.scope.clone()).chain(graph.ancestors(&self.scope)?) {
             for grant in self.grants(None, scope)? {
                 if grant.window.start.is_none_or(|start| start <= clock.earliest())
-                    && graph.is_member(caller, &grant.subject, Bound::Lower)?
+                    && graph.admits(caller, [&grant.subject])?
                     && graph.is_within(&self.scope, &|outer| *outer == grant.scope, Bound::Lower)?
                     && effective_permissions(&grant.role, |role| state.role(&system, role))?
                         .iter()

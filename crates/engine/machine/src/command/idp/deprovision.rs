@@ -1,13 +1,19 @@
-use portcullis_model::{Label, Object, RelationName, SubjectFilter, TenantId, TupleFilter, limit};
+use std::collections::BTreeSet;
+
+use portcullis_model::{
+    Label, Object, RelationName, Relationship, Subject, SubjectFilter, TenantId, Tuple, TupleFilter, limit,
+};
 use serde::{Deserialize, Serialize};
 
-use super::{Alias, Entry, Kind, Owner, Put, Refusal, entry, require_scim};
-use crate::command::{Context, Decided, Links, OffboardSubject, Stop};
+use super::{Alias, Entry, Kind, Owner, Put, Refusal, require_scim};
+use crate::command::offboarding::departure::{Departure, has_marks};
+use crate::command::offboarding::offboard_subject::Batch;
+use crate::command::{Context, Decided, Links, OffboardSubject, Stop, of_resource, revoke};
 use crate::invariant::lock_paths::LockPaths;
 use crate::outcome::Deleted;
 use crate::{Effect, State, Touch, WriteSet, old_rules};
 
-/// Offboards a user, or removes a group's members and memberships, up to `max` items at a time.
+/// Offboards a user, or ends a group's members, grants and relationships, up to `max` items at a time.
 ///
 /// INVARIANT: the entry is deleted in the commit that ends the last item, so that a later entry with the same object inherits none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,8 +32,13 @@ pub struct Deprovision {
 impl Deprovision {
     pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         let Some(relation) = &self.relation else { return self.offboarding().write_set(tenant) };
-        let may_remove = self.memberships(relation).map(|filter| Touch::Relationships(tenant.clone(), filter));
-        WriteSet { may_add: Vec::new(), may_remove: may_remove.into() }
+        let may_remove = vec![
+            Touch::Relationships(tenant.clone(), self.members(relation)),
+            Touch::Relationships(tenant.clone(), self.naming()),
+            Touch::Grants(tenant.clone(), self.offboarding().grants()),
+            Touch::UsersetGrants(tenant.clone(), self.object.clone()),
+        ];
+        WriteSet { may_add: Vec::new(), may_remove }
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Deleted>, Stop> {
@@ -81,7 +92,8 @@ impl Deprovision {
             Owner::Scim,
             Links::Delete,
         )?;
-        if outcome.more || context.version < old_rules::LOCK_PATHS {
+        let outcome = outcome.ended;
+        if outcome.more || has_marks(context) || context.version < old_rules::LOCK_PATHS {
             return Ok((effects, outcome.more));
         }
         // The entry must outlive the relationships that a lock keeps. Everything else ends first, and the next step is refused.
@@ -97,40 +109,43 @@ impl Deprovision {
         OffboardSubject { subject: self.object.clone(), max: self.max }
     }
 
-    /// Selects the group's members, and its memberships of other groups.
-    fn memberships(&self, relation: &RelationName) -> [TupleFilter; 2] {
-        let any = TupleFilter {
-            resource_type: Some(self.object.object_type.clone()),
-            relation: Some(relation.clone()),
-            ..TupleFilter::default()
-        };
-        let subject = SubjectFilter::from(&entry::subject(&self.object, Some(relation)));
-        [
-            TupleFilter { resource_key: Some(self.object.key.clone()), ..any.clone() },
-            TupleFilter { subject: Some(subject), ..any },
-        ]
+    /// Selects the group's members.
+    fn members(&self, relation: &RelationName) -> TupleFilter {
+        TupleFilter { relation: Some(relation.clone()), ..of_resource(&self.object) }
     }
 
-    /// Returns the deletions of the next memberships, and whether more remain.
+    /// Selects the relationships whose subject is the group or one of its usersets.
+    fn naming(&self) -> TupleFilter {
+        let subject = SubjectFilter { relation: None, ..SubjectFilter::from(&Subject::Object(self.object.clone())) };
+        TupleFilter { subject: Some(subject), ..TupleFilter::default() }
+    }
+
+    /// Returns the effects that end the next items of a group, and whether more remain. What it gives ends before its members leave,
+    /// so that a member who is banned through it never has that access without the ban.
     fn dissolve<S: State>(
         &self,
         context: &Context<'_, S>,
         relation: &RelationName,
     ) -> Result<(Vec<Effect>, bool), Stop> {
+        let Context { state, tenant, .. } = *context;
         let max = usize::try_from(self.max).unwrap_or(usize::MAX).clamp(1, limit::ENDED_BY_FILTER_MAX);
-        let [members, parents] = self.memberships(relation);
-        let mut found = context.state.relationships(context.tenant, &members, max + 1)?;
-        if found.len() <= max {
-            // A group that contains itself matches both filters.
-            let parents = context.state.relationships(context.tenant, &parents, max + 2)?;
-            found.extend(parents.into_iter().filter(|membership| membership.resource != self.object));
+        if !has_marks(context) {
+            return old_rules::offboarding::dissolve(context, (&self.object, relation), max);
         }
-        if context.version < old_rules::LOCKED_GROUP_DELETION {
-            old_rules::locks::check_group_deletion(context, &self.object, &found, &parents)?;
-        }
-        let more = found.len() > max;
-        let delete = |relationship| Effect::DeleteRelationship { tenant: context.tenant.clone(), relationship };
-        Ok((found.into_iter().take(max).map(delete).collect(), more))
+        let mut batch = Batch { left: max, more: false };
+        let mut grants = state.userset_grants(tenant, &self.object, limit::ENDED_BY_FILTER_MAX + 1)?;
+        grants.extend(state.live_grants(tenant, &self.offboarding().grants(), max + 1)?);
+        grants.sort_by(|one, other| one.id.cmp(&other.id));
+        let mut effects = revoke(context, batch.take(grants)).1;
+        let naming = batch.take(state.unmarked(tenant, &self.naming(), batch.left + 1)?);
+        let ended: BTreeSet<Relationship> = naming.iter().map(|tuple| tuple.relationship.clone()).collect();
+        effects.extend(Departure::new(context, &self.object)?.end(naming)?);
+        let mut members: Vec<Tuple> = state.unmarked(tenant, &self.members(relation), batch.left + 1 + ended.len())?;
+        // A group that contains itself matches both filters.
+        members.retain(|member| !ended.contains(&member.relationship));
+        let delete = |Tuple { relationship, .. }| Effect::DeleteRelationship { tenant: tenant.clone(), relationship };
+        effects.extend(batch.take(members).into_iter().map(delete));
+        Ok((effects, batch.more))
     }
 }
 

@@ -2,20 +2,18 @@ use portcullis_model::{
     AccessRequest, Deactivation, GrantFilter, GrantId, Object, Relationship, RequestId, RequestState, Review, Subject,
     SubjectFilter, TenantId, TupleFilter, Verdict, limit,
 };
-use portcullis_schema::{Schema, is_restricting_link};
 use serde::{Deserialize, Serialize};
 
 use super::deactivate_subject::deactivate;
-use crate::command::relationships::delete_tuples::step;
+use super::departure::{Departure, has_marks};
 use crate::command::{Context, Decided, Stop, revoke};
 use crate::elevation::{Put, remove_reviews};
 use crate::idp::Owner;
-use crate::invariant::lock_paths::LockPaths;
-use crate::membership::GraphSource;
-use crate::{Effect, Read, Refusal, State, Touch, WriteSet, old_rules};
+use crate::outcome::Offboarding;
+use crate::{Effect, State, Touch, WriteSet, old_rules};
 
-/// Deactivates a subject, and ends up to `max` of its requests, approvals, grants and relationships. It keeps the
-/// relationships through which a lock covers others.
+/// Deactivates a subject, and ends up to `max` of its requests, approvals, grants and relationships. [`Departure`] says which
+/// relationships it keeps.
 ///
 /// INVARIANT: the subject is deactivated in every commit that deletes one of its relationships, because a schema may exclude
 /// the subject through that relationship.
@@ -26,24 +24,17 @@ pub struct OffboardSubject {
     pub max: u64,
 }
 
-/// Like [`OffboardSubject`], and keeps every link through which a ban or a later lock can reach others.
+/// Like [`OffboardSubject`]. Before cluster version 14, only this one kept the links through which a ban or a later lock can reach others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OffboardKeepingLinks {
     pub offboarding: OffboardSubject,
 }
 
-/// What an offboarding does with the links that no present lock needs.
+/// What an offboarding without [marks](has_marks) does with the links that no present lock needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Links {
     Delete,
     Keep,
-}
-
-/// The relationships of an object that its removal leaves in place.
-pub(crate) struct Kept<'a> {
-    paths: LockPaths<'a>,
-    /// The schemas whose restricting links are kept, if any are.
-    schemas: Option<Vec<Schema>>,
 }
 
 /// What one [`OffboardSubject`] command ended.
@@ -72,7 +63,7 @@ impl OffboardSubject {
         WriteSet { may_add: Vec::new(), may_remove }
     }
 
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<Offboarded>>, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Offboarding>, Stop> {
         self.decide_as(context, Owner::Caller, Links::Delete)
     }
 
@@ -81,7 +72,7 @@ impl OffboardSubject {
         context: &Context<'_, S>,
         owner: Owner,
         links: Links,
-    ) -> Result<Decided<Box<Offboarded>>, Stop> {
+    ) -> Result<Decided<Offboarding>, Stop> {
         let Context { state, tenant, .. } = *context;
         let (deactivation, mut effects) = deactivate(context, &self.subject, owner)?;
         let left = usize::try_from(self.max).unwrap_or(usize::MAX).clamp(1, limit::ENDED_BY_FILTER_MAX);
@@ -116,55 +107,24 @@ impl OffboardSubject {
         let grants = live.iter().map(|grant| grant.id.clone()).collect();
         effects.extend(revoke(context, live).1);
 
-        let kept = Kept::of(context, &self.subject, links)?;
-        let stored = self.deletable(context, &kept, batch.left + 1)?;
-        let mut relationships = batch.take(stored);
-        // The deactivation does not cover those whom an arrow bans through the subject, such as the members of a team.
-        if batch.more && context.version >= old_rules::SAFE_STEPS && step::may_free_others(context, &relationships)? {
-            (relationships, batch.more) = match self.safe_step(context, &kept, relationships) {
-                // Everything else ends first, and the next batch is refused.
-                Err(Stop::Refused(_)) if !effects.is_empty() => (Vec::new(), true),
-                selected => selected?,
-            };
-        }
-        effects.extend(relationships.iter().map(|relationship| Effect::DeleteRelationship {
-            tenant: tenant.clone(),
-            relationship: relationship.clone(),
-        }));
+        let ended = if has_marks(context) {
+            let stored = state.unmarked(tenant, &self.relationships(), batch.left + 1)?;
+            Departure::new(context, &self.subject)?.end(batch.take(stored))?
+        } else {
+            old_rules::offboarding::delete(context, self, links, &mut batch, !effects.is_empty())?
+        };
+        let (kept, deleted): (Vec<_>, Vec<_>) = ended.iter().partition(|effect| effect.written().is_some());
+        let named = |effects: Vec<&Effect>| -> Vec<Relationship> {
+            effects.into_iter().filter_map(Effect::relationship).map(|(_, one, _)| one.clone()).collect()
+        };
+        let (kept, relationships) = (named(kept), named(deleted));
+        effects.extend(ended);
 
-        let offboarded = Offboarded { deactivation, requests, approvals, grants, relationships, more: batch.more };
-        Ok((Box::new(offboarded), effects))
+        let ended = Box::new(Offboarded { deactivation, requests, approvals, grants, relationships, more: batch.more });
+        Ok((Offboarding { ended, kept: (!kept.is_empty()).then_some(kept) }, effects))
     }
 
-    /// Returns the relationships to delete instead of `first`, and whether any remain.
-    fn safe_step<S: State>(
-        &self,
-        context: &Context<'_, S>,
-        kept: &Kept<'_>,
-        first: Vec<Relationship>,
-    ) -> Result<(Vec<Relationship>, bool), Stop> {
-        if kept.is_empty() {
-            return step::select(context, &self.relationships(), first);
-        }
-        // No filter leaves out what is kept, so the rest goes at once.
-        let max = limit::ENDED_BY_FILTER_MAX;
-        let all = self.deletable(context, kept, max + 1)?;
-        if all.len() > max {
-            return Err(Refusal::FilterTooWide { max: max as u64 }.into());
-        }
-        Ok((all, false))
-    }
-
-    fn deletable<S: State>(&self, context: &Context<'_, S>, kept: &Kept<'_>, max: usize) -> Read<Vec<Relationship>> {
-        let Context { state, tenant, .. } = *context;
-        if kept.is_empty() {
-            // Only this scan resumes where the previous batch ended.
-            return state.relationships(tenant, &self.relationships(), max);
-        }
-        state.links_of(tenant, &self.relationships(), max, &|link| !kept.contains(link))
-    }
-
-    fn grants(&self) -> GrantFilter {
+    pub(crate) fn grants(&self) -> GrantFilter {
         GrantFilter { subject: Some(Subject::Object(self.subject.clone())), ..GrantFilter::default() }
     }
 
@@ -179,35 +139,20 @@ impl OffboardKeepingLinks {
         self.offboarding.write_set(tenant)
     }
 
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<Offboarded>>, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Offboarding>, Stop> {
         self.offboarding.decide_as(context, Owner::Caller, Links::Keep)
     }
 }
 
-impl<'a> Kept<'a> {
-    pub(crate) fn of<S: State>(context: &Context<'_, S>, object: &'a Object, links: Links) -> Read<Self> {
-        let schemas = (links == Links::Keep).then(|| context.state.schemas_of(context.tenant)).transpose()?;
-        Ok(Self { paths: LockPaths::through(context, object)?, schemas })
-    }
-
-    pub(crate) fn contains(&self, link: &Relationship) -> bool {
-        self.paths.lock_on(link).is_some() || self.schemas.as_ref().is_some_and(|it| is_restricting_link(it, link))
-    }
-
-    fn is_empty(&self) -> bool {
-        self.paths.is_empty() && self.schemas.is_none()
-    }
-}
-
 /// The remaining capacity of one command.
-struct Batch {
-    left: usize,
-    more: bool,
+pub(crate) struct Batch {
+    pub(crate) left: usize,
+    pub(crate) more: bool,
 }
 
 impl Batch {
     /// Returns as many of the items as still fit.
-    fn take<T>(&mut self, mut items: Vec<T>) -> Vec<T> {
+    pub(crate) fn take<T>(&mut self, mut items: Vec<T>) -> Vec<T> {
         self.more |= items.len() > self.left;
         items.truncate(self.left);
         self.left -= items.len();

@@ -2,6 +2,7 @@ use portcullis_model::{TenantId, Ulid};
 use serde::{Deserialize, Serialize};
 
 use super::{Refusal, require_store};
+use crate::command::offboarding::departure::has_marks;
 use crate::command::{Context, Decided, Stop, Update, WriteRelationships};
 use crate::outcome::Counts;
 use crate::{State, Touch, WriteSet};
@@ -43,7 +44,9 @@ impl WriteTuples {
             let relationship = || Box::new(update.relationship().clone());
             match (state.qualifier(tenant, update.relationship())?, update.qualifier_after()) {
                 (None, None) if !self.ignores_missing => return Err(Refusal::TupleMissing(relationship()).into()),
-                (Some(before), Some(after)) if before != after && !update.must_be_new() => {
+                (Some(before), Some(after))
+                    if before != after && !(before.is_kept() && has_marks(context)) && !update.must_be_new() =>
+                {
                     return Err(Refusal::ConditionDiffers(relationship()).into());
                 }
                 _ => {}

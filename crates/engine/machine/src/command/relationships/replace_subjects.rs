@@ -58,8 +58,9 @@ impl ReplaceSubjects {
     /// Returns up to `max` of the relation's relationships that are not kept.
     fn others<S: State>(&self, state: &S, tenant: &TenantId, max: usize) -> Read<Vec<Relationship>> {
         let kept: BTreeSet<&Relationship> = self.kept.updates.iter().map(Update::relationship).collect();
-        let stored = state.relationships(tenant, &self.filter(), max.saturating_add(kept.len()))?;
-        Ok(stored.into_iter().filter(|one| !kept.contains(one)).take(max).collect())
+        // What an offboarding has kept counts as absent, so the caller cannot be expected to list it.
+        let stored = state.unmarked(tenant, &self.filter(), max.saturating_add(kept.len()))?;
+        Ok(stored.into_iter().map(|tuple| tuple.relationship).filter(|one| !kept.contains(one)).take(max).collect())
     }
 }
 

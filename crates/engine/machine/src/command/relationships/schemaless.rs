@@ -18,8 +18,8 @@ pub(crate) fn check_subject(subject: &Subject) -> Result<(), Refusal> {
 }
 
 /// Refuses a tuple that has no meaning without a schema.
-pub(crate) fn check_tuple(tuple: &Tuple) -> Result<(), Refusal> {
-    if !tuple.qualifier.is_none() {
+pub(crate) fn check_tuple(has_marks: bool, tuple: &Tuple) -> Result<(), Refusal> {
+    if !(tuple.qualifier.is_none() || (has_marks && tuple.qualifier.unmarked().is_none())) {
         return Err(Refusal::QualifierNeedsSchema(Box::new(tuple.clone())));
     }
     let relationship = &tuple.relationship;

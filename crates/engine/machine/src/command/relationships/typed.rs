@@ -1,10 +1,12 @@
 //! Validates relationships against a schema.
 
+use std::borrow::Cow;
+
 use portcullis_model::{LockTarget, Qualifier, RelationName, Relationship, Subject, Tuple, TupleFilter, TypeName};
 use portcullis_schema::{AllowedSubject, Edition, Member, Relation, Schema, SubjectKind};
 
 use super::schemaless;
-use crate::Refusal;
+use crate::{Refusal, since};
 
 /// Refuses a tuple whose relation, subject, caveat or expiration the schema does not allow.
 pub fn check_tuple(schema: &Schema, tuple: &Tuple) -> Result<(), Refusal> {
@@ -13,7 +15,7 @@ pub fn check_tuple(schema: &Schema, tuple: &Tuple) -> Result<(), Refusal> {
 
 /// Refuses a tuple that a tenant with this schema, or without one, cannot store.
 pub fn check_storable(schema: Option<&Schema>, tuple: &Tuple) -> Result<(), Refusal> {
-    schema.map_or_else(|| schemaless::check_tuple(tuple), |schema| check_tuple(schema, tuple))
+    schema.map_or_else(|| schemaless::check_tuple(true, tuple), |schema| check_tuple(schema, tuple))
 }
 
 /// Refuses a tuple that a tenant cannot have stored. A store may have any, because its older models may allow it.
@@ -21,7 +23,7 @@ pub(crate) fn check_restorable(edition: Edition, schema: Option<&Schema>, tuple:
     match schema {
         Some(schema) if schema.is_model() => Ok(()),
         Some(schema) => check_tuple_in(edition, schema, tuple),
-        None => schemaless::check_tuple(tuple),
+        None => schemaless::check_tuple(edition >= Edition::of(since::KEPT_RELATIONSHIPS), tuple),
     }
 }
 
@@ -49,7 +51,7 @@ pub fn check_filter(schema: Option<&Schema>, filter: &TupleFilter) -> Result<(),
 /// Refuses a relationship that cannot be stored under any caveat or expiration.
 pub fn check_relationship(schema: Option<&Schema>, relationship: &Relationship) -> Result<(), Refusal> {
     let tuple = Tuple { relationship: relationship.clone(), qualifier: Qualifier::default() };
-    let Some(schema) = schema else { return schemaless::check_tuple(&tuple) };
+    let Some(schema) = schema else { return schemaless::check_tuple(false, &tuple) };
     if allows_subject(schema, relationship) {
         return Ok(());
     }
@@ -75,6 +77,8 @@ pub(crate) fn check_lock_ignores_grants(schema: &Schema, target: &LockTarget) ->
 /// Like [`check_tuple`], with the diagnostics of an edition.
 pub(crate) fn check_tuple_in(edition: Edition, schema: &Schema, tuple: &Tuple) -> Result<(), Refusal> {
     let Tuple { relationship, qualifier } = tuple;
+    let has_marks = edition >= Edition::of(since::KEPT_RELATIONSHIPS);
+    let qualifier = &*if has_marks { qualifier.unmarked() } else { Cow::Borrowed(qualifier) };
     let relation = relation(schema, &relationship.resource.object_type, &relationship.relation)?;
     let allowed: Vec<&AllowedSubject> =
         relation.subjects.iter().filter(|allowed| is_subject(allowed, &relationship.subject)).collect();

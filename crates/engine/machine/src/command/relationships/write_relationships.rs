@@ -6,6 +6,7 @@ use portcullis_schema::Schema;
 use serde::{Deserialize, Serialize};
 
 use super::{schemaless, typed};
+use crate::command::offboarding::departure::has_marks;
 use crate::command::{Adds, Context, Decided, Stop};
 use crate::membership::Containers;
 use crate::openfga::{Exclusions, older_models};
@@ -153,10 +154,13 @@ impl WriteRelationships {
                 Some(before) => before.clone(),
                 None => context.state.qualifier(context.tenant, relationship)?,
             };
-            if update.must_be_new() && before.is_some() {
+            // A kept relationship gives nothing, so a subject that returns can create it again.
+            let is_kept = before.as_ref().is_some_and(Qualifier::is_kept) && has_marks(context);
+            let exists = before.is_some() && !is_kept;
+            if update.must_be_new() && exists {
                 return Err(Refusal::RelationshipExists(Box::new(relationship.clone())).into());
             }
-            if matches!(update, Update::CreateIfAbsent(_)) && before.is_some() {
+            if matches!(update, Update::CreateIfAbsent(_)) && exists {
                 continue;
             }
             let mut after = update.qualifier_after();
@@ -168,14 +172,16 @@ impl WriteRelationships {
                     Some(_)
                         if matches!(update, Update::CreateIfAbsent(_)) && older.iter().any(|it| check(it).is_ok()) => {}
                     Some(schema) => check(schema)?,
-                    None => schemaless::check_tuple(&tuple)?,
+                    None => schemaless::check_tuple(has_marks(context), &tuple)?,
                 }
                 // Storing it would show it to reads until the scheduler deletes it.
                 let has_expired = qualifier.expires.is_some_and(|expires| expires <= context.clock.earliest());
-                if has_expired && context.version >= old_rules::EXPIRED_ON_WRITE {
+                if has_expired && is_kept {
+                    continue;
+                } else if has_expired && context.version >= old_rules::EXPIRED_ON_WRITE {
                     after = None;
                 } else if before != after {
-                    created += u64::from(before.is_none());
+                    created += u64::from(!exists);
                     effects.push(Effect::put(tenant.clone(), tuple));
                 }
             }
@@ -196,7 +202,7 @@ impl WriteRelationships {
         for update in &self.updates {
             let relationship = update.relationship();
             let Relationship { resource, relation, .. } = relationship;
-            if exclusions.takes_away(relationship) {
+            if exclusions.takes_away(state, tenant, relationship)? {
                 let object_type = resource.object_type.clone();
                 let relation = relation.clone();
                 return Err(Refusal::MayTakeAway { object_type, relation }.into());

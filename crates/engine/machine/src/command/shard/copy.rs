@@ -205,6 +205,7 @@ impl Row {
             | Item::Schema(_)
             | Item::Request(_)
             | Item::Risk(..)
+            | Item::Contract(_)
             | Item::Alert(_)
             | Item::Import(_)
             | Item::Moved

@@ -69,6 +69,7 @@ enums! {
         Done, Tenant(a), Role(a), Grant(a), Grants(a), Relationships { created, deleted }, Leases(a),
         Deleted { deleted, more }, Request(a), Entitlement(a), Lock(a), Redelivered { events },
         ElevatedRole { role, dormant }, External { external, capped }, AccessReview(a), Deactivation(a), Offboarded(a),
+        OffboardedKeeping { ended, kept },
         Imported { records, added }, DeletedObject { deleted, revoked }
     }
     elevation::Put {

@@ -254,7 +254,7 @@ fn of_outcome(outcome: &mut Outcome) -> Vec<&mut Revision> {
         Outcome::External { external, .. } => vec![&mut external.created, &mut external.modified],
         Outcome::AccessReview(it) => vec![&mut it.created, &mut it.modified],
         Outcome::Deactivation(it) => vec![&mut it.created],
-        Outcome::Offboarded(it) => vec![&mut it.deactivation.created],
+        Outcome::Offboarded(it) | Outcome::OffboardedKeeping { ended: it, .. } => vec![&mut it.deactivation.created],
         Outcome::Done
         | Outcome::Tenant(_)
         | Outcome::Grants(_)
