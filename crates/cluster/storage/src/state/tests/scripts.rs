@@ -31,7 +31,13 @@ impl World {
     fn within(memory_budget_bytes: u64) -> Self {
         let mut bench = Bench::within(memory_budget_bytes);
         let id = TenantId::default_tenant();
-        apply_change(&mut bench, vec![Effect::PutTenant(Tenant { id, created: Revision(1) })]);
+        apply_change(
+            &mut bench,
+            vec![
+                Effect::ActiveVersion(portcullis_machine::VERSION_SUPPORTED),
+                Effect::PutTenant(Tenant { id, created: Revision(1) }),
+            ],
+        );
         Self { bench, known: 0 }
     }
 
