@@ -385,7 +385,7 @@ async fn an_agent_extends_nothing_once_its_user_s_contract_has_ended() -> anyhow
     api.must(&for_ann, "request create task --id first --reason test").await?;
     let now = portcullis_model::Timestamp(std::time::UNIX_EPOCH.elapsed()?.as_millis().try_into()?);
     api.administer(&format!("external add user:ann --sponsor user:bob --until {}", now.plus_ms(10_000))).await?;
-    let is_refused = async || Ok(api.run(&for_ann, "keepalive first").await?.stderr.contains("`user:ann`"));
+    let is_refused = async || Ok(api.run(&for_ann, "keepalive first").await?.stderr.contains("contract"));
     wait::until_true("the end of the contract", WAIT_TIMEOUT, is_refused).await?;
     api.must(&for_bob, "keepalive first").await?;
     api.cluster.finish()

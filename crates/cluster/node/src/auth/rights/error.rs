@@ -38,7 +38,7 @@ pub enum RightsError {
     /// A lock in the tenant suspends the caller's administrative rights over it.
     #[error(
         "the rights of `{0}` over tenant `{1}` are suspended by a lock or a deactivation there: ask another \
-         administrator to remove it"
+         administrator to remove it, or to extend the subject's contract if that has ended"
     )]
     Suspended(Object, TenantId),
     #[error(transparent)]
