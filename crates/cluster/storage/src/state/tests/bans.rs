@@ -57,7 +57,7 @@ const COMMANDS: [&str; 14] = [
     "write-relationships delete doc:?#viewer@user:?",
 ];
 
-/// Checks after each command that whoever has been banned from a document is still denied.
+/// Checks after each command that every user that was ever banned from a document is still denied.
 struct Observer<'a> {
     bench: Bench,
     banned: BTreeSet<(u32, u32)>,
