@@ -451,31 +451,39 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
     }
 
     /// Collects the subject's groups on first use. Returns false if there are too many.
+    #[inline]
     fn collected(&mut self) -> Result<bool, Error> {
         if self.groups == Groups::NotCollected {
-            let snapshot = self.snapshot;
-            let conditions = &mut self.conditions;
-            let has_kept = &mut self.has_kept_group;
-            let evaluate = |edge: &Edge| {
-                *has_kept |= is_kept(snapshot, edge);
-                conditions.evaluate(snapshot, edge)
-            };
-            let starts = self.checked.nodes();
-            let reached = &mut self.memory.reached;
-            let meter = &mut self.meter;
-            let max = meter.groups_max();
-            let all = match self.program.groups() {
-                // Most schemas have one kind of group.
-                [one] => reached.walk(starts, max, meter, |node| snapshot.direct_usersets(node, *one), evaluate),
-                all => {
-                    let next = |node| all.iter().flat_map(move |one| snapshot.direct_usersets(node, *one));
-                    reached.walk(starts, max, meter, next, evaluate)
-                }
-            }?;
-            // OpenFGA's limit is low, and applies only to the chains that the resource leads to.
-            let is_too_deep = self.program.is_model() && reached.is_deeper_than(meter.depth_max);
-            self.groups = if all && !is_too_deep { Groups::Collected } else { Groups::TooMany };
+            self.collect()?;
         }
         Ok(self.groups == Groups::Collected)
+    }
+
+    /// Not inlined, so that the many later calls of [`Members::collected`] do not set up its stack frame.
+    #[inline(never)]
+    fn collect(&mut self) -> Result<(), Error> {
+        let snapshot = self.snapshot;
+        let conditions = &mut self.conditions;
+        let has_kept = &mut self.has_kept_group;
+        let evaluate = |edge: &Edge| {
+            *has_kept |= is_kept(snapshot, edge);
+            conditions.evaluate(snapshot, edge)
+        };
+        let starts = self.checked.nodes();
+        let reached = &mut self.memory.reached;
+        let meter = &mut self.meter;
+        let max = meter.groups_max();
+        let all = match self.program.groups() {
+            // Most schemas have one kind of group.
+            [one] => reached.walk(starts, max, meter, |node| snapshot.direct_usersets(node, *one), evaluate),
+            all => {
+                let next = |node| all.iter().flat_map(move |one| snapshot.direct_usersets(node, *one));
+                reached.walk(starts, max, meter, next, evaluate)
+            }
+        }?;
+        // OpenFGA's limit is low, and applies only to the chains that the resource leads to.
+        let is_too_deep = self.program.is_model() && reached.is_deeper_than(meter.depth_max);
+        self.groups = if all && !is_too_deep { Groups::Collected } else { Groups::TooMany };
+        Ok(())
     }
 }

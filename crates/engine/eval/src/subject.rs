@@ -17,6 +17,7 @@ impl CheckedSubject {
         Self { subject: snapshot.subject(subject), wildcard: wildcard.map(NodeKey::object) }
     }
 
+    #[inline]
     pub(crate) fn nodes(self) -> impl Iterator<Item = NodeKey> {
         self.subject.into_iter().chain(self.wildcard)
     }

@@ -80,6 +80,12 @@ impl<S: Snapshot> Members<'_, '_, S> {
         if value.is_no() || !self.purpose.gives() || !self.memory.locked.has_any(self.snapshot) {
             return Ok(value);
         }
+        self.unless_locked(object, value)
+    }
+
+    /// Few results get this far, so this stays out of the callers.
+    #[inline(never)]
+    fn unless_locked(&mut self, object: ObjectKey, value: Value) -> Result<Value, Error> {
         Ok(value.without(self.memory.locked.value(self.snapshot, object, &mut self.conditions, &mut self.meter)?))
     }
 
@@ -109,10 +115,15 @@ impl<S: Snapshot> Members<'_, '_, S> {
         if value.is_no() || !self.purpose.gives() {
             return Ok(Some(value));
         }
+        Ok(self.is_clear(group)?.then_some(value))
+    }
+
+    /// Returns whether nothing stops access on the subject's way into one of its groups. Most groups are not the subject's, so this
+    /// stays out of the callers.
+    #[inline(never)]
+    fn is_clear(&mut self, group: NodeKey) -> Result<bool, Error> {
         let Self { snapshot, memory, conditions, meter, .. } = self;
-        let is_clear =
-            !self.has_kept_group && memory.locked.is_clear(*snapshot, (&memory.reached, group), conditions, meter)?;
-        Ok(is_clear.then_some(value))
+        Ok(!self.has_kept_group && memory.locked.is_clear(*snapshot, (&memory.reached, group), conditions, meter)?)
     }
 
     /// Returns whether the subject is or is in one of its collected groups, as the subject of a relationship.
