@@ -59,6 +59,8 @@ pub(crate) struct ReferrerSearch<'a, S> {
     state: &'a S,
     tenant: &'a TenantId,
     relations: &'a Relations,
+    /// The relations in which every link is a goal, so that reading one is enough.
+    pub(crate) goals: Relations,
     pub(crate) seen: BTreeSet<Object>,
     links_left: usize,
 }
@@ -253,7 +255,14 @@ impl MemberSources {
 
 impl<'a, S: GraphSource> ReferrerSearch<'a, S> {
     pub(crate) fn new(state: &'a S, tenant: &'a TenantId, relations: &'a Relations) -> Self {
-        Self { state, tenant, relations, seen: BTreeSet::new(), links_left: limit::MEMBERSHIPS_MAX }
+        Self {
+            state,
+            tenant,
+            relations,
+            goals: Relations::new(),
+            seen: BTreeSet::new(),
+            links_left: limit::MEMBERSHIPS_MAX,
+        }
     }
 
     /// Returns the first link that is a goal, or the one at which the search has reached its limit.
@@ -273,7 +282,9 @@ impl<'a, S: GraphSource> ReferrerSearch<'a, S> {
                     subject: Some(subject.clone()),
                     ..TupleFilter::default()
                 };
-                for link in self.state.links_of(self.tenant, &filter, self.links_left + 1, is_link)? {
+                let is_final = self.goals.contains(&(resource_type.clone(), relation.clone()));
+                let max = if is_final { 1 } else { self.links_left + 1 };
+                for link in self.state.links_of(self.tenant, &filter, max, is_link)? {
                     if is_goal(&link) || self.links_left == 0 {
                         return Ok(Some(link));
                     }

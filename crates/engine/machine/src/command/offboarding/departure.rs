@@ -50,6 +50,7 @@ impl<'a, S: State> Departure<'a, S> {
         let Context { state, tenant, .. } = *self.context;
         // The relationships share one search, so that its limit bounds their total work.
         let mut search = ReferrerSearch::new(state, tenant, &self.taking);
+        search.goals = &self.subtracted | &self.bans;
         let mut effects = Vec::new();
         for Tuple { relationship, qualifier } in tuples {
             effects.push(if self.restricts(&relationship, &mut search)? {
