@@ -152,7 +152,7 @@ async fn an_import_never_admits_a_user_whom_it_bans() -> Result<()> {
         anyhow::Ok(folder.run(&format!("check user:{user} view doc:plan --at {at}")).await?.stdout.starts_with("ALLOW"))
     };
     assert!(allows("ann", last).await?);
-    for at in last.saturating_sub(8)..=last {
+    for at in last.saturating_sub(10)..=last {
         for banned in ["dan", "eve", "fay", "gus"] {
             assert!(!allows(banned, at).await?, "{banned} at {at}");
         }
@@ -160,6 +160,44 @@ async fn an_import_never_admits_a_user_whom_it_bans() -> Result<()> {
     let repeated = folder.pipe("relationship import - --idempotency-key once", rows.as_bytes()).await?.done();
     assert_eq!(repeated, imported);
     cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_links_a_holder_to_a_resource_only_after_her_ban_through_a_group() -> Result<()> {
+    for version in ["14", "13"] {
+        let cluster = Cluster::start_with(1, &["--active-version-max", version]).await?;
+        let folder = Folder::new(Some(&cluster))?;
+        folder.write(
+            "schema.zed",
+            "definition user {} definition group { relation member: user | group#member }
+             definition area { relation viewer: group#member  relation banned: group#member  permission read = viewer - banned }
+             definition doc { relation parent: area  permission read = parent->read }",
+        )?;
+        run_all(&folder, "schema write schema.zed\nrole create reader --permission doc#read").await?;
+        run_all(&folder, "grant user:eve reader area:a\ngrant user:ann reader area:a").await?;
+        let mut rows = "doc:plan#parent@area:a\narea:a#banned@group:out#member\n".to_owned();
+        for number in 0..1_200 {
+            writeln!(rows, "group:staff#member@user:a{number}")?;
+        }
+        rows += "group:out#member@user:eve\n";
+        let imported = folder.pipe("relationship import - --on-conflict fail", rows.as_bytes()).await?.done();
+        let revision = imported.trim().strip_prefix("1203 read, 1203 created at revision ");
+        let last: u64 = revision.context(imported.clone())?.parse()?;
+        assert!(!folder.run("relationship read group").await?.done().contains("portcullis_kept"));
+        assert_eq!(folder.run("check user:ann read doc:plan").await?.status, Some(0));
+        // Version 13 refuses marks, and its holders meet no bans.
+        if version == "14" {
+            for at in last - 6..=last {
+                assert_eq!(
+                    folder.run(&format!("check user:eve read doc:plan --at {at}")).await?.status,
+                    Some(1),
+                    "{at}"
+                );
+            }
+        }
+        cluster.finish()?;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -33,6 +33,8 @@ use spool::Spool;
 const BATCH_BYTES_MAX: usize = 32 * 1_024;
 /// Maximum bytes per call where a proxy cuts a longer one off. nginx counts a whole stream as one request, and allows 1 MiB.
 const PROXIED_CALL_BYTES_MAX: usize = 960 * 1_024;
+/// The reasons with which a tenant that has no marks refuses one, with and without a schema.
+const REFUSALS_OF_MARKS: [&str; 2] = ["SUBJECT_NOT_ALLOWED", "SCHEMA_REQUIRED"];
 
 /// How an import is divided into calls.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -178,7 +180,7 @@ async fn load(
     calls: Calls,
 ) -> io::Result<(v1::ImportRelationshipsResponse, Option<Error>)> {
     let unreadable = Arc::new(OnceLock::new());
-    let messages = |phase| {
+    let messages = |order: &Order, phase| {
         let unreadable = Arc::clone(&unreadable);
         let batches = order.batches(spool, phase);
         let batches = batches.map_while(move |batch| batch.map_err(|error| drop(unreadable.set(error))).ok());
@@ -189,10 +191,14 @@ async fn load(
     };
     let progress = ProgressBar::new(spool.count);
     let mut last = v1::ImportRelationshipsResponse::default();
-    let mut send = async |messages: BoxStream<'static, v1::LoadRelationshipsRequest>| {
+    let mut send = async |phase: Phase, messages: BoxStream<'static, v1::LoadRelationshipsRequest>| {
         let (written, created) = (last.written, last.created);
         let mut reports = client.load_relationships(messages).await?;
         while let Some(report) = reports.try_next().await? {
+            // These relationships are counted when they lose their marks.
+            if phase.is_marked() {
+                continue;
+            }
             last = v1::ImportRelationshipsResponse {
                 written: written + report.written,
                 created: created + report.created,
@@ -202,17 +208,29 @@ async fn load(
         }
         Ok::<_, Error>(())
     };
+    let mut send_phase = async |order: &Order, phase| {
+        if calls == Calls::One {
+            return send(phase, stream::iter(messages(order, phase)).boxed()).await;
+        }
+        for call in groups(messages(order, phase), usize::MAX, PROXIED_CALL_BYTES_MAX, |it| (1, it.encoded_len())) {
+            send(phase, stream::iter(call).boxed()).await?;
+        }
+        Ok(())
+    };
     let send_all = async {
-        for phase in order.phases() {
-            if unreadable.get().is_some() {
-                break;
-            }
-            if calls == Calls::One {
-                send(stream::iter(messages(phase)).boxed()).await?;
-                continue;
-            }
-            for call in groups(messages(phase), usize::MAX, PROXIED_CALL_BYTES_MAX, |it| (1, it.encoded_len())) {
-                send(stream::iter(call).boxed()).await?;
+        let mut order = order.clone();
+        let mut waiting = order.phases();
+        while let Some(phase) = waiting.pop_front()
+            && unreadable.get().is_none()
+        {
+            match send_phase(&order, phase).await {
+                // The file is valid, so it is the mark that the tenant refuses.
+                Err(error) if phase.is_marked() && REFUSALS_OF_MARKS.contains(&error.reason()) => {
+                    order = order.without_marks();
+                    waiting = order.phases();
+                    waiting.retain(|phase| *phase != Phase::Bans);
+                }
+                result => result?,
             }
         }
         Ok(())
@@ -226,10 +244,14 @@ async fn load(
 fn for_phase(mut template: v1::LoadRelationshipsRequest, phase: Phase) -> v1::LoadRelationshipsRequest {
     if let Some(options) = &mut template.options
         && !options.idempotency_key.is_empty()
-        && phase != Phase::Access
+        && phase != Phase::Rest
     {
         let digest = data_encoding::HEXLOWER.encode(&Sha256::digest(&options.idempotency_key));
         options.idempotency_key = format!("{digest}-{}", phase as u8);
+    }
+    // A mark must not replace a relationship that gives access.
+    if phase.is_marked() {
+        template.set_on_conflict(v1::OnConflict::Skip);
     }
     template
 }

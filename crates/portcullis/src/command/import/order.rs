@@ -1,8 +1,11 @@
 //! Divides an import into phases, so that its bans are in force before the access that they restrict.
 //!
 //! The node applies the messages of one call in any order, so each phase is a call of its own.
+//!
+//! A relationship that may both give and take access is written twice: first [marked](portcullis_model::KEPT), so that it only takes, and
+//! then as it is in the file. Where marks are refused, it is written once, and a ban may come too late.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::sync::Arc;
@@ -25,21 +28,45 @@ const ANY_RESOURCE: &str = "portcullis-any-resource";
 /// Each batch is one atomic write.
 pub(super) type Batches = Box<dyn Iterator<Item = io::Result<Vec<String>>> + Send>;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Phase {
-    /// Relationships that only take access.
-    Bans,
-    /// Relationships that may do both, and whose subject stands for others, as in a nested group.
-    Links,
-    /// The others that may do both. Those of one subject are written together if they fit in a batch.
-    Members,
-    /// Relationships that only give access.
-    Access,
+/// What a kind of relationship does.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Class {
+    Takes,
+    /// It may do both, for one user.
+    Member,
+    /// It may do both, for the members of a userset or a wildcard.
+    Nesting,
+    /// It may do both, and leads to another resource, as a parent does.
+    Link,
+    Gives,
 }
 
-/// The phase of each kind of relationship, which is its text without IDs and qualifier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    Bans,
+    MarkedMembers,
+    /// These follow the members, because even a marked link opens a way for a role's holder, unless she is banned on it.
+    MarkedLinks,
+    /// Nested groups and links, without marks.
+    Links,
+    /// Without marks. Those of one subject are written together if they fit in a batch.
+    Members,
+    /// All that has not been written as it is in the file.
+    Rest,
+}
+
+impl Phase {
+    pub(super) fn is_marked(self) -> bool {
+        matches!(self, Self::MarkedMembers | Self::MarkedLinks)
+    }
+}
+
 #[derive(Clone, Default)]
-pub(super) struct Order(Arc<BTreeMap<String, Phase>>);
+pub(super) struct Order {
+    /// By the text of a relationship without its IDs and qualifier. Empty if the order does not matter.
+    classes: Arc<BTreeMap<String, Class>>,
+    uses_marks: bool,
+}
 
 impl Order {
     pub(super) async fn new(client: &Client, spool: &Spool) -> anyhow::Result<Self> {
@@ -59,26 +86,50 @@ impl Order {
             classify(client, &probes).await.context("cannot tell which relationships are bans; nothing was written")?;
         let restricting = samples.values().zip(&impacts).filter(|(_, impact)| **impact != Impact::Gives);
         let resources: BTreeSet<_> = restricting.map(|(it, _)| &it.relationship.resource.object_type).collect();
-        let phase = |sample: &Tuple, impact| match (impact, &sample.relationship.subject) {
-            (Impact::Takes, _) => Phase::Bans,
-            (Impact::Gives, _) => Phase::Access,
-            (Impact::Both | Impact::None, Subject::Object(it)) if !resources.contains(&it.object_type) => {
-                Phase::Members
-            }
-            (Impact::Both | Impact::None, _) => Phase::Links,
+        let class = |sample: &Tuple, impact| match (impact, &sample.relationship.subject) {
+            (Impact::Takes, _) => Class::Takes,
+            (Impact::Gives, _) => Class::Gives,
+            (_, Subject::Object(it)) if resources.contains(&it.object_type) => Class::Link,
+            (_, Subject::Object(_)) => Class::Member,
+            (_, Subject::Userset { .. } | Subject::Wildcard(_)) => Class::Nesting,
         };
-        let phases =
-            samples.iter().zip(&impacts).map(|((kind, sample), impact)| (kind.clone(), phase(sample, *impact)));
-        Ok(Self(Arc::new(phases.collect())))
+        let classes =
+            samples.iter().zip(&impacts).map(|((kind, sample), impact)| (kind.clone(), class(sample, *impact)));
+        Ok(Self { classes: Arc::new(classes.collect()), uses_marks: true })
+    }
+
+    /// Returns the order for the tenant `system`, and for cluster version 13.
+    pub(super) fn without_marks(&self) -> Self {
+        Self { uses_marks: false, ..self.clone() }
     }
 
     /// Returns the phases that have relationships, in their order.
-    pub(super) fn phases(&self) -> BTreeSet<Phase> {
-        if self.0.is_empty() { BTreeSet::from([Phase::Access]) } else { self.0.values().copied().collect() }
+    pub(super) fn phases(&self) -> VecDeque<Phase> {
+        use Phase::{Bans, Links, MarkedLinks, MarkedMembers, Members, Rest};
+        if self.classes.is_empty() {
+            return [Rest].into();
+        }
+        let all = if self.uses_marks { [Bans, MarkedMembers, MarkedLinks, Rest] } else { [Bans, Links, Members, Rest] };
+        all.into_iter().filter(|phase| self.classes.values().any(|class| self.includes(*phase, *class))).collect()
+    }
+
+    fn includes(&self, phase: Phase, class: Class) -> bool {
+        match phase {
+            Phase::Bans => class == Class::Takes,
+            Phase::MarkedMembers => matches!(class, Class::Member | Class::Nesting),
+            Phase::MarkedLinks => class == Class::Link,
+            Phase::Links => matches!(class, Class::Nesting | Class::Link),
+            Phase::Members => class == Class::Member,
+            Phase::Rest if self.uses_marks => class != Class::Takes,
+            Phase::Rest => class == Class::Gives,
+        }
     }
 
     pub(super) fn batches(&self, spool: &Spool, phase: Phase) -> Batches {
-        if matches!(phase, Phase::Bans | Phase::Access) {
+        if phase.is_marked() {
+            return Box::new(batches(self.select(spool, phase).map(|text| Ok(vec![marked(&text?)?]))));
+        }
+        if matches!(phase, Phase::Bans | Phase::Rest) {
             return Box::new(batches(self.select(spool, phase).map(|text| Ok(vec![text?]))));
         }
         // The spool is read once for each part of the subjects. A retry must form the same batches, so the hash has no random key.
@@ -107,11 +158,19 @@ impl Order {
     }
 
     fn select(&self, spool: &Spool, phase: Phase) -> impl Iterator<Item = io::Result<String>> + Send + use<> {
-        let (phases, is_only_phase) = (Arc::clone(&self.0), self.phases().len() == 1);
-        let is_selected = move |text: &String| is_only_phase || phases.get(&kind(text)) == Some(&phase);
+        let order = self.clone();
+        let takes_all = self.classes.values().all(|class| self.includes(phase, *class));
+        let is_selected = move |text: &String| {
+            takes_all || order.classes.get(&kind(text)).is_some_and(|class| order.includes(phase, *class))
+        };
         let texts = spool.relationships().map(|record| record.map(|(_, text)| text));
         texts.filter(move |text| text.as_ref().map_or(true, &is_selected))
     }
+}
+
+fn marked(text: &str) -> io::Result<String> {
+    let Tuple { relationship, qualifier } = text.parse().map_err(io::Error::other)?;
+    Ok(Tuple { relationship, qualifier: qualifier.marked() }.to_string())
 }
 
 /// Returns the text of a relationship without its IDs and qualifier.
