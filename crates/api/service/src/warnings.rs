@@ -1,12 +1,13 @@
 //! Warnings about bans, roles, grants and locks that do not follow a tenant's schema.
 
 mod stored;
+pub mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use portcullis_model::{LockTarget, Object, Permission, PermissionPattern, Subject, TypeName};
+use portcullis_model::{LockTarget, Object, PermissionPattern, Subject, TypeName};
 use portcullis_schema::{Hierarchy, Link, Schema};
 use portcullis_wire::v1;
 
@@ -19,9 +20,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How the warning about a failed read begins.
 pub const SEARCH_FAILED: &str = "cannot tell whether grants and locks follow the schema";
-
-/// How the warnings about the raise to [`portcullis_machine::since::BANS_AND_LOCKS`] begin.
-const UPGRADE: &str = "from cluster version 14";
 
 /// The result of a read, or why it failed.
 pub type Read<'a, T> = BoxFuture<'a, Result<T, String>>;
@@ -84,8 +82,6 @@ pub struct Warnings<'a> {
     /// By their remedies, for the same reason.
     of_scopes: BTreeMap<String, String>,
     others: Vec<String>,
-    /// What the rules of the next cluster version will change, if that is asked for.
-    of_upgrade: Option<BTreeSet<String>>,
 }
 
 impl<'a> Warnings<'a> {
@@ -101,7 +97,6 @@ impl<'a> Warnings<'a> {
             of_names: BTreeMap::new(),
             of_scopes: BTreeMap::new(),
             others: Vec::new(),
-            of_upgrade: None,
         }
     }
 
@@ -152,17 +147,6 @@ impl<'a> Warnings<'a> {
                 self.of_roles.extend(texts.map(|text| format!("role `{}`: {text}", role.id)));
             }
         }
-        if let Some(changes) = &mut self.of_upgrade {
-            for pattern in patterns(&role) {
-                let is_listed = |one: &&Permission| match &pattern {
-                    PermissionPattern::One(listed) => listed == *one,
-                    PermissionPattern::All(object_type) => *object_type == one.object_type,
-                };
-                let banning = self.schema.banning_holders().iter().filter(is_listed);
-                changes
-                    .extend(banning.map(|one| format!("{UPGRADE}, the bans of `{one}` apply to the holders of roles")));
-            }
-        }
         self.roles.insert(role.id.clone(), role);
     }
 
@@ -194,11 +178,6 @@ impl<'a> Warnings<'a> {
     pub fn add_lock(&mut self, target: &LockTarget) {
         self.add_name("a lock", &target.to_string());
         let Subject::Object(target) = target.as_subject() else { return };
-        if let Some(changes) = &mut self.of_upgrade
-            && self.schema.definition(&target.object_type).is_some_and(|it| it.members().next().is_some())
-        {
-            changes.insert(format!("{UPGRADE}, no access flows through the locked `{target}`"));
-        }
         let below = self.hierarchy.below(&target.object_type);
         let is_next = |link: &&Link<'_>| link.is_gap && below.get(link.container).is_some_and(Vec::is_empty);
         // Where a type already nests in itself, another such link may well lead down, as `child` does.
@@ -221,7 +200,7 @@ impl<'a> Warnings<'a> {
             list.truncate(WARNINGS_MAX);
             list.push("further warnings of this kind are left out".to_owned());
         }
-        lists.into_iter().flatten().chain(self.of_upgrade.into_iter().flatten()).collect()
+        lists.into_iter().flatten().collect()
     }
 
     async fn read(&mut self, tenant: &dyn Tenant, change: Change<'_>) -> Result<(), String> {

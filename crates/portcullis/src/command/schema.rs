@@ -8,10 +8,11 @@ use portcullis_cli::{Global, Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_schema::limit::TEXT_BYTES_MAX;
 use portcullis_schema::{Header, Schema, compile, diff, headers, print};
+use portcullis_service::warnings::upgrade;
 use serde_json::json;
 
 use super::schema_file::Source;
-use super::warnings::Strictness;
+use super::warnings::{Remote, Strictness, print_once};
 use super::{revision, validation_file, write_options};
 use crate::args::{AsOf, Write};
 
@@ -39,8 +40,9 @@ pub(crate) enum Command {
     },
     /// Test whether `schema write` would accept a file, and change nothing. To try a check with the file, use `check --draft`.
     Check {
-        /// Schema file or validation file, or `-` for standard input.
-        file: PathBuf,
+        /// Schema file or validation file, or `-` for standard input. Without it, list the stored permissions and locks whose
+        /// meaning cluster version 14 changes.
+        file: Option<PathBuf>,
         #[command(flatten)]
         strictness: Strictness,
     },
@@ -117,7 +119,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 output::line("nothing would change");
             }
         }
-        Command::Check { file, strictness } => {
+        Command::Check { file: None, strictness } => list_upgrade(client, output, strictness).await?,
+        Command::Check { file: Some(file), strictness } => {
             let schema = sendable(&file)?;
             warn_if_empty(&file, &schema);
             let answer = check(client, &schema, strictness).await?;
@@ -139,8 +142,26 @@ fn warn_if_empty(file: &Path, text: &str) {
 async fn check(client: &Client, schema: &str, strictness: Strictness) -> anyhow::Result<v1::ValidateSchemaResponse> {
     let request = v1::ValidateSchemaRequest { tenant: String::new(), schema: schema.to_owned(), item: None };
     let answer = client.validate_schema(request).await?;
-    output::warnings(&answer.warnings);
+    // What an upgrade will change is no fault of this schema.
+    let (of_upgrade, of_schema): (Vec<_>, Vec<_>) =
+        answer.warnings.iter().cloned().partition(|warning| warning.starts_with(upgrade::PREFIX));
+    output::warnings(&of_schema);
+    print_once(&of_upgrade);
     strictness.check().map(|()| answer)
+}
+
+/// Reads the tenant instead of asking for a dry run, so that it also works in a store, without a schema, and with older nodes.
+async fn list_upgrade(client: &Client, output: Output, strictness: Strictness) -> anyhow::Result<()> {
+    let schema = stored(client).await?.map(|text| compile(&text)).transpose()?;
+    let warnings = upgrade::changes(schema.as_ref(), &Remote(client)).await.map_err(|why| anyhow!(why))?;
+    output::warnings(&warnings);
+    strictness.check()?;
+    let answer = v1::ValidateSchemaResponse { explanation: None, warnings };
+    output::one(output, &answer, |answer| match answer.warnings.len() {
+        0 => "cluster version 14 changes the meaning of no permission or lock".to_owned(),
+        count => format!("permissions and locks whose meaning cluster version 14 may change: {count}"),
+    });
+    Ok(())
 }
 
 /// Returns the text of the tenant's schema, if it has one.

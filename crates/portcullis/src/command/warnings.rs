@@ -61,7 +61,7 @@ impl Strictness {
     pub(super) fn check(self) -> anyhow::Result<()> {
         anyhow::ensure!(
             !self.fail_on_warn || output::warned() == 0,
-            "nothing was written, because of the warnings and `--fail-on-warn`: correct their causes"
+            "stopped before any change, because of the warnings and `--fail-on-warn`: correct their causes"
         );
         Ok(())
     }

@@ -7,7 +7,7 @@ use portcullis_schema::{Edition, Schema, Shared};
 use portcullis_wire::{self as wire, v1};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-use super::{Change, Read, Tenant, Warnings};
+use super::{Change, Read, SEARCH_FAILED, Tenant, Warnings, upgrade};
 use crate::{Call, CallContext, Error, Request, Service};
 
 /// A tenant as this node has it now. Warnings are advice, so they do not wait for newer entries.
@@ -52,11 +52,13 @@ impl CallContext {
     ) -> Option<Vec<String>> {
         let search = async {
             let schema = Shared::compile(Edition::LATEST, new).schema().ok()?;
-            let mut warnings = Warnings::new(&schema);
+            let replica = Replica { call: self, tenant };
+            let mut found = Warnings::new(&schema).about(&replica, Change::Schema(old)).await;
             if is_dry_run && self.node.active_version().is_some_and(|active| active < since::BANS_AND_LOCKS) {
-                warnings.of_upgrade = Some(<_>::default());
+                let changes = upgrade::changes(Some(&schema), &replica).await;
+                found.extend(changes.unwrap_or_else(|why| vec![format!("{SEARCH_FAILED}: {why}")]));
             }
-            Some(warnings.about(&Replica { call: self, tenant }, Change::Schema(old)).await)
+            Some(found)
         };
         if self.may_read(tenant).await { off_worker(search).await } else { None }
     }
