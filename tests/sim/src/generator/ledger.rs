@@ -194,6 +194,11 @@ impl State {
                 self.facts.not_before.retain(|who, _| !last || *who != subject.to_string());
             }
             Effect::Elevation { tenant, put } => {
+                if let Put::External(it) = put {
+                    self.edit(tenant).contracts.insert(it.subject.to_string(), it.until.0);
+                } else if let Put::NoExternal(subject) = put {
+                    self.edit(tenant).contracts.remove(&subject.to_string());
+                }
                 let facts = self.tenant(tenant.as_str());
                 self.edit_records(tenant).apply(put, &facts);
             }
@@ -238,8 +243,10 @@ impl State {
     }
 
     fn put_edge(&mut self, tenant: &TenantId, relationship: &Relationship, qualifier: &Qualifier) {
+        let (is_kept, qualifier) = (qualifier.is_kept(), qualifier.unmarked());
         let open = qualifier.caveat.as_ref().and_then(|caveat| parameter(&caveat.context.to_string()));
-        let edge = Edge { has_caveat: qualifier.caveat.is_some(), open, end: qualifier.expires.map(|end| end.0) };
+        let edge =
+            Edge { is_kept, has_caveat: qualifier.caveat.is_some(), open, end: qualifier.expires.map(|end| end.0) };
         Arc::make_mut(&mut self.edit(tenant).relationships).insert(relationship.to_string().into(), edge);
     }
 }

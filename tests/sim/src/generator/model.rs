@@ -6,6 +6,8 @@
 //! declaration on each line, no parentheses that change the precedence, and one caveat, which is true if its parameter is. It
 //! may also require a risk score below 50.
 
+mod holders;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -37,6 +39,8 @@ pub(super) struct Tenant {
     pub(super) relationships: Arc<BTreeMap<Arc<str>, Edge>>,
     pub(super) locks: BTreeMap<String, Lock>,
     pub(super) deactivated: BTreeSet<String>,
+    /// The end of each external subject's contract.
+    pub(super) contracts: BTreeMap<String, i64>,
     pub(super) risks: BTreeMap<String, u32>,
 }
 
@@ -58,6 +62,8 @@ pub(super) struct Grant {
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Edge {
+    /// Whether an offboarding has marked it, so that it carries only bans and locks.
+    pub(super) is_kept: bool,
     pub(super) has_caveat: bool,
     /// The caveat's parameter, if the relationship stores it.
     pub(super) open: Option<bool>,
@@ -114,6 +120,14 @@ pub(super) struct Moment<'a> {
     pub(super) ends_late: bool,
 }
 
+/// What a result is used for. Only access stops at a locked object or at a kept relationship.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Access,
+    Ban,
+    Lock,
+}
+
 /// The evaluation of one question.
 struct Walk<'a> {
     moment: Moment<'a>,
@@ -121,6 +135,7 @@ struct Walk<'a> {
     schema: &'a str,
     question: &'a Question,
     contextual: &'a [String],
+    purpose: Purpose,
     /// The usersets that are being evaluated. Traversal stops where a cycle repeats.
     path: Vec<String>,
 }
@@ -143,7 +158,7 @@ impl Moment<'_> {
         }
         let by_schema = if declared.is_some() { walk.has(resource, permission) } else { Decision::Deny };
         let names_grants = declared.is_some_and(|expression| expression.contains("granted"));
-        let by_grant = if names_grants { Decision::Deny } else { walk.granted(resource, permission) };
+        let by_grant = if names_grants { Decision::Deny } else { walk.granted_unless_banned(resource, permission) };
         Ok(by_schema.max(by_grant).min(not(newest.locked())))
     }
 
@@ -227,14 +242,28 @@ impl Tenant {
     /// Returns the times at which something ends.
     pub(super) fn ends(&self) -> Vec<i64> {
         let (grants, locks) = (self.grants.values().map(|grant| grant.end), self.locks.values().map(|lock| lock.end));
-        grants.chain(locks).chain(self.relationships.values().map(|edge| edge.end)).flatten().collect()
+        let ends = grants.chain(locks).chain(self.relationships.values().map(|edge| edge.end));
+        ends.flatten().chain(self.contracts.values().copied()).collect()
+    }
+
+    /// Returns whether a subject is deactivated, or its contract has ended.
+    pub(super) fn has_left(&self, subject: &str, now: i64) -> bool {
+        self.deactivated.contains(subject) || self.contracts.get(subject).is_some_and(|end| now >= *end)
     }
 }
 
 impl<'a> Walk<'a> {
     fn new(moment: Moment<'a>, tenant: &'a Tenant, question: &'a Question) -> Self {
         let schema = tenant.schema.as_deref().unwrap_or_default();
-        Self { moment, tenant, schema, question, contextual: &question.contextual, path: Vec::new() }
+        Self {
+            moment,
+            tenant,
+            schema,
+            question,
+            contextual: &question.contextual,
+            purpose: Purpose::Access,
+            path: Vec::new(),
+        }
     }
 
     /// Returns the expression of a permission, or the empty text for a relation.
@@ -285,18 +314,39 @@ impl<'a> Walk<'a> {
     /// `+` binds tighter than `&`, and `&` tighter than `-`.
     fn evaluate(&mut self, object: &str, name: &str, expression: &str) -> Decision {
         if let Some((left, right)) = expression.rsplit_once(" - ") {
-            self.evaluate(object, name, left).min(not(self.evaluate(object, name, right)))
+            self.evaluate(object, name, left).min(not(self.subtracted(object, name, right)))
         } else if let Some((left, right)) = expression.rsplit_once(" & ") {
             self.evaluate(object, name, left).min(self.evaluate(object, name, right))
         } else if let Some((left, right)) = expression.rsplit_once(" + ") {
             self.evaluate(object, name, left).max(self.evaluate(object, name, right))
         } else if let Some((relation, then)) = expression.split_once("->") {
-            any(self.edges(object, relation), |(next, holds)| holds.min(self.has(&next, then)))
+            any(self.edges(object, relation), |(next, holds)| holds.min(self.through(&next, then)))
         } else if expression == "granted" {
             self.granted(object, name)
         } else {
             self.has(object, expression)
         }
+    }
+
+    fn subtracted(&mut self, object: &str, name: &str, expression: &str) -> Decision {
+        let outer = self.purpose;
+        self.purpose = match outer {
+            Purpose::Access => Purpose::Ban,
+            Purpose::Ban => Purpose::Access,
+            Purpose::Lock => Purpose::Lock,
+        };
+        let decision = self.evaluate(object, name, expression);
+        self.purpose = outer;
+        decision
+    }
+
+    /// Like `has`, for an object that an arrow or a userset leads to.
+    fn through(&mut self, object: &str, name: &str) -> Decision {
+        let decision = self.has(object, name);
+        if self.purpose != Purpose::Access || decision == Decision::Deny {
+            return decision;
+        }
+        decision.min(not(self.under_any_model(&|walk| walk.is_inside_lock(object))))
     }
 
     /// Returns whether the subject is `set`, is covered by that wildcard, or is a member of that userset.
@@ -305,17 +355,22 @@ impl<'a> Walk<'a> {
         if set == subject || (set.strip_suffix(":*") == Some(type_of(subject)) && !subject.contains('#')) {
             return Decision::Allow;
         }
-        set.split_once('#').map_or(Decision::Deny, |(object, name)| self.has(object, name))
+        set.split_once('#').map_or(Decision::Deny, |(object, name)| self.through(object, name))
     }
 
     fn granted(&mut self, object: &str, permission: &str) -> Decision {
-        let (tenant, moment, scopes) = (self.tenant, self.moment, self.ancestors(object));
-        let applies = |grant: &&Arc<Grant>| {
-            moment.is_in_force(grant)
+        any(self.grants(object, permission), |grant| self.is(&grant.subject))
+    }
+
+    /// Returns the grants that give anybody a permission on an object.
+    fn grants(&self, object: &str, permission: &str) -> Vec<&'a Grant> {
+        let (tenant, scopes) = (self.tenant, self.ancestors(object));
+        let applies = |grant: &&Grant| {
+            self.moment.is_in_force(grant)
                 && scopes.contains(&grant.scope)
                 && tenant.gives(&grant.role, type_of(object), permission)
         };
-        any(tenant.grants.values().filter(applies).collect(), |grant| self.is(&grant.subject))
+        tenant.grants.values().map(AsRef::as_ref).filter(applies).collect()
     }
 
     fn locked(&self) -> Decision {
@@ -327,7 +382,13 @@ impl<'a> Walk<'a> {
         let mut locked = Decision::Deny;
         for schema in self.tenant.models.values().map(AsRef::as_ref).chain([self.schema]) {
             for contextual in [self.contextual].into_iter().chain(self.tenant.is_store.then_some(&[][..])) {
-                locked = locked.max(ask(&mut Walk { schema, contextual, path: Vec::new(), ..*self }));
+                locked = locked.max(ask(&mut Walk {
+                    schema,
+                    contextual,
+                    purpose: Purpose::Lock,
+                    path: Vec::new(),
+                    ..*self
+                }));
             }
         }
         locked
@@ -335,12 +396,17 @@ impl<'a> Walk<'a> {
 
     fn locked_under_schema(&mut self) -> Decision {
         let (tenant, moment, Question { subject, resource, .. }) = (self.tenant, self.moment, self.question);
-        if tenant.deactivated.contains(subject) {
+        if tenant.has_left(subject, moment.now) {
             return Decision::Allow;
         }
-        let scopes = self.ancestors(resource);
         let locks = tenant.locks.values().filter(|lock| moment.lasts(lock.end)).collect();
-        any(locks, |lock| if scopes.contains(&lock.target) { Decision::Allow } else { self.is(&lock.target) })
+        self.is_inside_lock(resource).max(any(locks, |lock| self.is(&lock.target)))
+    }
+
+    fn is_inside_lock(&self, object: &str) -> Decision {
+        let scopes = self.ancestors(object);
+        let covers = |lock: &Lock| self.moment.lasts(lock.end) && scopes.contains(&lock.target);
+        if self.tenant.locks.values().any(covers) { Decision::Allow } else { Decision::Deny }
     }
 
     /// Returns the object and everything above it. A declared container counts as a second `parent`.
@@ -376,7 +442,7 @@ impl<'a> Walk<'a> {
         let contextual = self.contextual.iter().filter_map(|text| text.strip_prefix(&prefix)).map(|text| {
             let (subject, caveat) = text.split_once('[').unwrap_or((text, ""));
             let open = caveat.strip_prefix("flag:").map(|value| value == "true]");
-            (subject, Edge { has_caveat: !caveat.is_empty(), open, end: None })
+            (subject, Edge { is_kept: false, has_caveat: !caveat.is_empty(), open, end: None })
         });
         // The first of several with one subject applies. It replaces only a stored relationship of a single, direct subject.
         let mut edges = BTreeMap::new();
@@ -390,7 +456,8 @@ impl<'a> Walk<'a> {
         let stored = self.tenant.relationships.range(Arc::<str>::from(prefix.as_str())..);
         for (subject, edge) in stored.map_while(|(text, edge)| Some((text.strip_prefix(&prefix)?, edge))) {
             let is_replaced = edges.contains_key(subject) && !is_followed && !subject.contains(['#', '*']);
-            if self.moment.lasts(edge.end) && self.allows(object, relation, subject, edge) && !is_replaced {
+            let counts = self.moment.lasts(edge.end) && !(edge.is_kept && self.purpose == Purpose::Access);
+            if counts && self.allows(object, relation, subject, edge) && !is_replaced {
                 all.push((subject.to_owned(), holds(edge)));
             }
         }

@@ -64,7 +64,7 @@ impl Session {
         if concerns_callers {
             for caller in self.callers.users() {
                 let standing = |state: &State| {
-                    let is_deactivated = state.tenant(TENANT).deactivated.contains(&caller.subjects[0]);
+                    let is_deactivated = state.tenant(TENANT).has_left(&caller.subjects[0], now);
                     let is_key_locked = state.at(now).is_blocked(caller.key_name().as_slice(), SYSTEM);
                     let may_read =
                         changed.contains(&SYSTEM) && state.at(now).has_right(&caller.subjects, "read", TENANT);

@@ -113,7 +113,8 @@ impl Replay<'_> {
         }
         self.store.publish()?;
         self.coverage.count("check", "LockBounds");
-        let is_certain = tenant.relationships.values().all(|edge| !edge.has_caveat && edge.end.is_none());
+        let is_certain =
+            tenant.relationships.values().all(|edge| !edge.is_kept && !edge.has_caveat && edge.end.is_none());
         let (reader, clock) = (self.store.reader(), Clock { reading: change.at, error_ms: 0 });
         for (subject, resource) in pairs() {
             let by_machine = reader.is_access_locked(&change.tenant, clock, &subject.parse()?, &resource.parse()?)?;

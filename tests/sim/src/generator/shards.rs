@@ -192,5 +192,13 @@ fn rows(state: &State) -> BTreeSet<String> {
     let relationships = system.relationships.keys().map(ToString::to_string);
     let deactivated = system.deactivated.iter().map(|subject| format!("deactivated {subject}"));
     let not_before = state.facts.not_before.iter().map(|time| format!("not before {time:?}"));
-    roles.chain(grants).chain(locks).chain(relationships).chain(deactivated).chain(not_before).collect()
+    let contracts = system.contracts.iter().map(|(subject, end)| format!("contract of {subject} until {end}"));
+    roles
+        .chain(grants)
+        .chain(locks)
+        .chain(relationships)
+        .chain(deactivated)
+        .chain(contracts)
+        .chain(not_before)
+        .collect()
 }

@@ -61,7 +61,7 @@ pub(super) fn refuses_rightly(answered: &Answered<'_>) -> Result<()> {
                 .facts
                 .tenants
                 .get(&call.tenant)
-                .is_some_and(|tenant| call.caller.names().iter().any(|name| tenant.deactivated.contains(name)))
+                .is_some_and(|tenant| call.caller.names().iter().any(|name| tenant.has_left(name, moment.now)))
         };
         let may_refuse = |moment: Moment<'_>| {
             !holds(moment, call, "check", &call.tenant) || is_deactivated(moment) || !call.caller.is_valid(moment)
