@@ -16,8 +16,7 @@ use crate::error::Error;
 use crate::failover::{LOOKUP_SHARE, Policy};
 use crate::identity::is_mismatch;
 
-/// The deadline of an import. The server ends an import after a minute without progress; the deadline is set because
-/// older servers limit a stream without one to a minute in total.
+/// The deadline of an import, which has no natural length. The server ends one after a minute without progress.
 const IMPORT_TIMEOUT: Duration = Duration::from_hours(7 * 24);
 
 impl Client {
