@@ -140,6 +140,28 @@ async fn a_restriction_on_the_id_of_a_key_stops_that_key_alone() -> anyhow::Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_approval_does_not_count_once_a_contract_in_system_has_ended() -> anyhow::Result<()> {
+    let node = Secured::start(&[]).await?;
+    let lena = node.holder("user:lena", "reviewer", "default").await?;
+    let leo = node.holder("user:leo", "reviewer", "default").await?;
+    node.set_up(
+        "role create operator --permission server#restart
+         entitlement create two --role operator --scope server:db --who user:olga --max 1h --approve 2~of~user:lena,user:leo",
+    )
+    .await?;
+    node.by(&node.key("user:olga").await?, "request create two --id r").await?;
+    node.by(&lena, "review approve r").await?;
+    node.set_up("--tenant system external add user:lena --sponsor user:leo --until 2s").await?;
+    let has_ended = async || Ok(node.run(&lena, "request show r").await?.stderr.contains("its contract has ended"));
+    portcullis_tests::wait::until_true("the contract to end", portcullis_tests::cluster::WAIT_TIMEOUT, has_ended)
+        .await?;
+
+    node.by(&leo, "review approve r").await?;
+    assert_eq!(node.run(&node.root, "check user:olga restart server:db").await?.status, Some(1));
+    node.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_approval_does_not_count_once_its_key_is_locked() -> anyhow::Result<()> {
     for tenant in ["system", "default"] {
         let node = Secured::start(&[]).await?;

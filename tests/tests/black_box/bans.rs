@@ -5,8 +5,9 @@ use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 use serde_json::json;
 
+use crate::callers::key_of;
 use crate::scim::Provider;
-use crate::shell::run_in;
+use crate::shell::{run_by, run_in};
 use crate::undo::{Office, assert_has};
 
 const SCHEMA: &str = "definition user {}
@@ -40,9 +41,15 @@ async fn the_rules_change_at_the_raise_and_a_past_check_keeps_the_old_ones() -> 
         run(line).await?.done();
     }
     let listing = format!("schema check {}", file.path().display());
-    let listed = run(&listing).await?.stderr;
-    assert_has(&listed, "the bans of `doc#view` apply");
-    assert_has(&listed, "through the locked `group:eng`");
+    for line in [listing.as_str(), "schema check"] {
+        let listed = run(line).await?.stderr;
+        assert_has(&listed, "the bans of `doc#view` may apply");
+        assert_has(&listed, "through the locked `group:eng`");
+    }
+    run("tenant create bare").await?.done();
+    assert_has(&run("--tenant bare schema check").await?.stdout, "no permission or lock");
+    run("--tenant bare lock add group:ops --reason r").await?.done();
+    assert_has(&run("--tenant bare schema check").await?.stderr, "through the locked `group:ops`");
     let before =
         cluster.client(1).list_roles(v1::ListRolesRequest::default()).await?.position.unwrap_or_default().revision;
 
@@ -118,6 +125,47 @@ async fn the_end_of_a_contract_ends_access_through_groups() -> anyhow::Result<()
     wait::until("the contract has ended", WAIT_TIMEOUT, has_ended).await?;
     office.must("external remove user:con").await?;
     assert_eq!(office.allowed("con", "view doc:a").await?, "con");
+    office.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_contract_covers_every_name_of_a_scim_user() -> anyhow::Result<()> {
+    let office = Office::with_schema(SCHEMA).await?;
+    let idp = Provider { cluster: &office.cluster, key: &office.key, tenant: "default" };
+    office.must("scim enable; relationship create doc:a#viewer@user:*").await?;
+    let user = idp.create("/Users", json!({"userName": "ann"})).await?;
+    let rename = async |name: &str| idp.at(1, &format!("PUT {user}"), &json!({"userName": name})).await;
+    assert_eq!(rename("lee").await?.status, 200);
+    office.must("external add user:ann --sponsor user:sue --until 3s").await?;
+    let has_ended = async || Ok(office.allowed("ann lee", "view doc:a").await?.is_empty());
+    wait::until_true("the contract to end", WAIT_TIMEOUT, has_ended).await?;
+    assert_eq!(rename("kim").await?.status, 200);
+    assert_eq!(office.allowed("kim sue", "view doc:a").await?, "sue");
+
+    office.must("external extend user:ann --until 1h").await?;
+    assert_eq!(office.allowed("ann lee", "view doc:a").await?, "ann lee");
+    office.must("external remove user:ann").await?;
+    assert!(!office.must("external list").await?.contains("user:"));
+    office.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_contract_locks_out_no_administrator() -> anyhow::Result<()> {
+    let office = Office::with_schema(SCHEMA).await?;
+    office.must("--tenant system grant user:gus granter tenant:default").await?;
+    office.must("--tenant system grant user:ada admin tenant:default").await?;
+    let gus = key_of(office.cluster.client(1), "user:gus").await?.key;
+    let register = async |subject| {
+        run_by(&office.cluster, &gus, &["external", "add", subject, "--sponsor", "user:gus", "--until", "1h"]).await
+    };
+    register("user:ada").await?.assert_refused(&["would suspend an administrator"]);
+    register("user:bob").await?.done();
+
+    let of_root = v1::ListApiKeysRequest { subject: "user:root".to_owned(), ..Default::default() };
+    let keys = office.cluster.client(1).list_api_keys(of_root).await?.api_keys;
+    let [one, last] = [0, 1].map(|nth| format!("api_key:{} --sponsor user:ada --until 1h", keys[nth].id));
+    office.must(&format!("--tenant system external add {one}")).await?;
+    office.run(&format!("--tenant system external add {last}")).await?.assert_refused(&["administrator"]);
     office.cluster.finish()
 }
 

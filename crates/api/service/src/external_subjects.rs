@@ -1,10 +1,11 @@
 //! `portcullis.v1.ExternalSubjects`.
 
 use portcullis_machine::elevation::{ChangeContract, RegisterExternal, RemoveExternal};
-use portcullis_model::Object;
+use portcullis_model::{Object, Subject};
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, position};
+use crate::scim::restrictions::{self, contracts};
 use crate::{Error, Request, Service, error, paging, reason};
 
 impl Service {
@@ -24,7 +25,13 @@ impl Service {
             sponsor: wire::field("sponsor", &message.sponsor)?,
             until: wire::timestamp("until", until)?,
         };
-        let written = call.write(tenant, message.options.clone().as_ref(), step).await?;
+        let subject = step.subject.clone();
+        restrictions::assume_right(&call, &tenant, &Subject::Object(subject.clone())).await?;
+        let written = call.write(tenant.clone(), message.options.clone().as_ref(), step).await;
+        if restrictions::may_have_copies(&written) {
+            contracts::copy(&call, &tenant, &subject).await?;
+        }
+        let written = written?;
         let position = Some(position(&self.node, &written));
         let external_subject = Some(wire::wire_external(&written.outcome.external));
         Ok(v1::CreateExternalSubjectResponse { external_subject, position, capped_grants: written.outcome.capped })
@@ -80,7 +87,13 @@ impl Service {
             sponsor: wire::optional("sponsor", &message.sponsor)?,
             until: until.transpose()?,
         };
+        let subject = step.subject.clone();
+        if step.until.is_some() {
+            restrictions::assume_right(&call, &tenant, &Subject::Object(subject.clone())).await?;
+        }
         let written = call.write(tenant.clone(), message.options.clone().as_ref(), step).await?;
+        contracts::copy(&call, &tenant, &subject).await?;
+        contracts::relax_copies(&call, &tenant, subject).await?;
         let position = Some(position(&self.node, &written));
         let mut external_subject = Some(wire::wire_external(&written.outcome.external));
         if !call.may_read(&tenant).await {
@@ -95,9 +108,13 @@ impl Service {
     ) -> Result<v1::DeleteExternalSubjectResponse, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
-        let subject = wire::field("subject", &call.message.subject)?;
-        let step = RemoveExternal { subject };
-        let written = call.write(tenant, call.message.options.as_ref(), step).await?;
+        let subject: Object = wire::field("subject", &call.message.subject)?;
+        let step = RemoveExternal { subject: subject.clone() };
+        let written = call.write(tenant.clone(), call.message.options.as_ref(), step).await;
+        if restrictions::may_have_copies(&written) {
+            contracts::relax_copies(&call, &tenant, subject).await?;
+        }
+        let written = written?;
         Ok(v1::DeleteExternalSubjectResponse { position: Some(position(&self.node, &written)) })
     }
 }

@@ -262,7 +262,7 @@ fn change(
         Item::Risk(_, Some(risk)) => Change::RiskScore(wire::wire_risk(risk)),
         Item::Risk(subject, None) => Change::RiskScoreDeleted(subject.to_string()),
         Item::ElevatedOnly
-        | Item::Contract(_)
+        | Item::Contract(..)
         | Item::Alert(_)
         | Item::Import(_)
         | Item::TenantDeleted

@@ -313,9 +313,8 @@ impl Command {
     /// Returns whether the command may raise the active version, and with it change the rules of every check. No write set says that.
     pub fn may_change_rules(&self) -> bool {
         use crate::shard::{ShardCommand, copy::Row};
-        let is_raise = |row: &Row| matches!(row, Row::Version(version) if *version >= crate::since::BANS_AND_LOCKS);
         matches!(self, Self::RaiseVersion(it) if it.version >= crate::since::BANS_AND_LOCKS)
-            || matches!(self, Self::Shard(step) if matches!(&**step, ShardCommand::CopySystem(it) if it.rows.iter().any(is_raise)))
+            || matches!(self, Self::Shard(step) if matches!(&**step, ShardCommand::CopySystem(it) if it.rows.iter().any(Row::changes_rules)))
     }
 
     /// Returns the updates of relationships that the command spells out.

@@ -48,6 +48,23 @@ async fn no_node_accepts_a_caller_once_its_revocation_has_returned() -> anyhow::
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_end_of_a_contract_ends_the_rights_that_a_group_gives_in_a_shard() -> anyhow::Result<()> {
+    let sharded = Sharded::start(1, 0, &[]).await?;
+    sharded.cluster.client(ROOT).create_grant(right("group:ops#member", "reader", "acme")).await?;
+    sharded.must(ROOT, "--tenant system relationship create group:ops#member@user:con").await?;
+    let key = crate::callers::key_of(sharded.cluster.client(ROOT), "user:con").await?.key;
+    assert_eq!(sharded.refusal(&key, HOST).await?, "");
+
+    sharded.must(ROOT, "--tenant system external add user:con --sponsor user:root --until 3s").await?;
+    let is_refused = async || Ok(!sharded.refusal(&key, HOST).await?.is_empty());
+    wait::until_true("the shard to refuse the contractor", WAIT_TIMEOUT, is_refused).await?;
+    sharded.must(ROOT, "--tenant system external remove user:con").await?;
+    let key = crate::callers::key_of(sharded.cluster.client(ROOT), "user:con").await?.key;
+    assert_eq!(sharded.refusal(&key, HOST).await?, "");
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_quorum_write_of_a_right_does_not_claim_to_have_reached_the_shards() -> anyhow::Result<()> {
     let mut sharded = Sharded::start(1, 0, &[]).await?;
     sharded.cluster.kill(HOST)?;

@@ -92,7 +92,7 @@ impl<'a> Details<'a> {
 pub(super) fn discarded(before: &[Review], after: &AccessRequest, is_strict: bool) -> Vec<String> {
     let gone = before.iter().filter(|old| !after.reviews.iter().any(|review| review.by.person() == old.by.person()));
     let why = if is_strict {
-        "the approver is locked or not a reviewer now, or the role has gained a permission"
+        "the approver is locked, deactivated, out of contract or not a reviewer now, or the role has gained a permission"
     } else {
         "it was not given for the role's present permissions, so that reviewer may approve again, \
          unless the approver is locked in `system`"

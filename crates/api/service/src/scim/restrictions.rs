@@ -1,9 +1,11 @@
-//! Copies the locks and the deactivation of one name of a provisioned user to its other names.
+//! Copies the locks, the contract and the deactivation of one name of a provisioned user to its other names.
 //!
 //! A command has to declare the names that it changes, so each copy is an ordinary command after the original. Copies are computed
 //! from the state, so repeating a call completes them. They are lifted after their original, so an interruption leaves them in place.
 //!
 //! INVARIANT: a restriction and a rename each [`copy`] after their own commit, so the later of the two sees the other.
+
+pub(crate) mod contracts;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -76,11 +78,16 @@ pub(crate) async fn reactivate_copies(call: &CallContext, tenant: &TenantId, sub
         let locks = rows.locks(tenant, None, usize::MAX)?.items;
         let mut names = own_names_beside(rows, tenant, &subject)?;
         names.insert(subject);
+        let mut has_contract = false;
+        for name in &names {
+            has_contract |= rows.external(tenant, name)?.is_some();
+        }
         let mut lifts = Vec::new();
         for name in &names {
-            // The deactivation may also stand in for a lock.
+            // The deactivation may also stand in for a lock or a contract.
             if rows.deactivation_owner(tenant, name)? == Some(Owner::Copy)
                 && names.iter().all(|other| missing_locks(&locks, other, name).is_empty())
+                && (!has_contract || rows.external(tenant, name)?.is_some())
             {
                 lifts.push(ReactivateSubject { subject: name.clone() });
             }
@@ -106,12 +113,14 @@ async fn lift(call: &CallContext, tenant: &TenantId, fact: Fact, lifts: Vec<impl
 
 /// Returns whether a write succeeded, or may repeat one that did and whose copies are incomplete.
 pub(crate) fn may_have_copies<T>(written: &Result<T, Error>) -> bool {
-    use Refusal::{DeactivationMissing, LockExists, LockMissing};
+    use Refusal::{DeactivationMissing, Elevation, LockExists, LockMissing};
+    use portcullis_machine::elevation::Refusal::{ExternalExists, ExternalMissing};
     let Err(error) = written else { return true };
-    matches!(
-        error.details().cause,
-        Some(error::Cause::Refused(LockExists { .. } | LockMissing(_) | DeactivationMissing(_)))
-    )
+    match &error.details().cause {
+        Some(error::Cause::Refused(Elevation(refusal))) => matches!(**refusal, ExternalExists(_) | ExternalMissing(_)),
+        Some(error::Cause::Refused(LockExists { .. } | LockMissing(_) | DeactivationMissing(_))) => true,
+        _ => false,
+    }
 }
 
 /// Like [`copy`] from a user's object, and from each of its other names that was restricted before it became the user's.
@@ -122,6 +131,7 @@ pub(super) async fn copy_after_rename(call: &CallContext, tenant: &TenantId, use
         for name in own_names_beside(rows, tenant, &user)? {
             if locks.iter().any(|lock| is_on(lock, &name) && !is_copy(lock))
                 || rows.deactivation_owner(tenant, &name)? == Some(Owner::Caller)
+                || rows.external(tenant, &name)?.is_some_and(|contract| !contracts::is_copy(&contract))
             {
                 sources.push(name);
             }
@@ -130,6 +140,7 @@ pub(super) async fn copy_after_rename(call: &CallContext, tenant: &TenantId, use
     });
     for name in sources.await? {
         copy(call, tenant, &name).await?;
+        contracts::copy(call, tenant, &name).await?;
     }
     Ok(())
 }

@@ -46,7 +46,7 @@ impl Affected {
                 Subject::Userset { .. } | Subject::Wildcard(_) => links.push((grant.scope.clone(), None)),
             },
             Item::Lock(_, target, _) => self.add_lock(target.as_subject(), links),
-            Item::Deactivation(subject, _) | Item::Contract(subject) | Item::Risk(subject, _) => {
+            Item::Deactivation(subject, _) | Item::Contract(subject, _) | Item::Risk(subject, _) => {
                 self.add_subject(subject);
             }
             Item::Role(..) | Item::Schema(_) | Item::Import(_) | Item::TenantDeleted | Item::Moved => {

@@ -48,7 +48,7 @@ impl WatchFilter {
             // A lock on a subject affects objects of every type.
             Item::Lock(..) | Item::Deactivation(..) => self.has(ChangeKind::Lock),
             Item::Risk(..) => self.has(ChangeKind::RiskScore),
-            Item::Contract(_) | Item::Alert(_) | Item::Import(_) | Item::TenantDeleted | Item::Moved => false,
+            Item::Contract(..) | Item::Alert(_) | Item::Import(_) | Item::TenantDeleted | Item::Moved => false,
         }
     }
 

@@ -220,7 +220,8 @@ fn row_after(previous: Option<&Row>) -> Option<Row> {
         Some(Row::NotBefore(..)) => Row::Owner(tenant(), Some((ID, Revision(300)))),
         Some(Row::Owner(..)) => Row::Recoveries(recoveries().into()),
         Some(Row::Recoveries(_)) => Row::History(HistoryHash { position: Revision(300), hash: [7; 32] }),
-        Some(Row::History(_)) => return None,
+        Some(Row::History(_)) => Row::Contract(elevation::external().subject, Some(elevation::external().into())),
+        Some(Row::Contract(..)) => return None,
     })
 }
 

@@ -382,7 +382,8 @@ pub(crate) fn advance_head<S: State>(
 ) -> Read<Option<Effect>> {
     let Context { state, version, revision, .. } = *context;
     let lists_tenants = version >= old_rules::GENERATIONS && context.tenant.as_str() == "system";
-    let is_followed = |effect| copy::is_followed(effect) || (lists_tenants && copy::listed_tenant(effect).is_some());
+    let is_followed =
+        |effect| copy::is_followed(effect, version) || (lists_tenants && copy::listed_tenant(effect).is_some());
     // A recovery repeats these even if they had no effect, and its decision is refused once the head has moved.
     let is_repeated = lists_tenants
         && matches!(command, Command::RevokeByFilter(_) | Command::WriteRelationships(_))

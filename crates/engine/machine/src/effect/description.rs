@@ -1,8 +1,8 @@
 //! What each effect means to those who do not store it: watches, webhooks, lookups, the audit log and the rules on rights.
 
 use portcullis_model::{
-    AccessRequest, Alert, Deactivation, Grant, Lock, LockId, LockTarget, Object, Relationship, Risk, Role, RoleId,
-    TenantId, Tuple,
+    AccessRequest, Alert, Deactivation, External, Grant, Lock, LockId, LockTarget, Object, Relationship, Risk, Role,
+    RoleId, TenantId, Tuple,
 };
 
 use super::{Effect, StoredSchema, WebhookEffect};
@@ -48,7 +48,7 @@ pub enum Item<'a> {
     Lock(&'a LockId, &'a LockTarget, Option<&'a Lock>),
     Deactivation(&'a Object, Option<&'a Deactivation>),
     /// The contract of an external subject, at whose end it counts as deactivated.
-    Contract(&'a Object),
+    Contract(&'a Object, Option<&'a External>),
     Risk(&'a Object, Option<&'a Risk>),
     Alert(&'a Alert),
     Import(&'a Progress),
@@ -141,10 +141,10 @@ impl Effect {
             }
             Self::Move { tenant, put: moves::Put::Arrival(_) } => watched(tenant, Neutral, Item::Moved),
             Self::Elevation { tenant, put: Put::External(it) } => {
-                watched(tenant, MayRemove, Item::Contract(&it.subject))
+                watched(tenant, MayRemove, Item::Contract(&it.subject, Some(it)))
             }
             Self::Elevation { tenant, put: Put::NoExternal(subject) } => {
-                watched(tenant, Neutral, Item::Contract(subject))
+                watched(tenant, Neutral, Item::Contract(subject, None))
             }
             // One route rule can hide another.
             Self::PutRoute { tenant, .. } | Self::DeleteRoute { tenant, .. } => unwatched(tenant, MayRemove),

@@ -10,8 +10,9 @@ use portcullis_model::{
 };
 
 use crate::command::{Context, Stop};
+use crate::elevation::Put;
 use crate::invariant::rights;
-use crate::{Command, Effect, Read, Refusal, State, old_rules};
+use crate::{Command, Effect, Read, Refusal, State, old_rules, since};
 
 /// The object type of API keys.
 pub(crate) const KEY_TYPE: &str = "api_key";
@@ -77,7 +78,8 @@ fn best_key<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Read<Best
             for name in whole_key.iter().chain([object]) {
                 is_restricted |=
                     locks.iter().any(|lock| matches!(lock.target.as_subject(), Subject::Object(it) if it == name))
-                        || rights::is_deactivated(state, effects, name)?;
+                        || rights::is_deactivated(state, effects, name)?
+                        || has_contract(context, effects, name)?;
             }
             if is_restricted {
                 continue;
@@ -89,6 +91,14 @@ fn best_key<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Read<Best
         }
     }
     Ok(best)
+}
+
+/// Returns whether a name in `system` has a contract after the effects, and so will be denied one day.
+fn has_contract<S: State>(context: &Context<'_, S>, effects: &[Effect], name: &Object) -> Read<bool> {
+    let system = TenantId::system();
+    let registers = |effect: &Effect| matches!(effect, Effect::Elevation { tenant, put: Put::External(it) } if *tenant == system && it.subject == *name);
+    Ok(context.version >= since::BANS_AND_LOCKS
+        && (effects.iter().any(registers) || context.state.external(&system, name)?.is_some()))
 }
 
 /// Returns the subjects that administer the cluster permanently and are neither locked nor deactivated, after the effects.

@@ -1,4 +1,4 @@
-//! The gate that refuses a command whose parties are locked or deactivated.
+//! The gate that refuses a command whose parties are locked or deactivated, or whose contracts have ended.
 //!
 //! Each command declares its [`Parties`]. A party that acted is its name, the subject that it acted for, its API key and the groups
 //! in its token, and is tested in the tenant and in `system`. A request keeps the groups of those who acted on it, so that a later
@@ -21,7 +21,7 @@ use crate::command::{Context, Parties, Stop};
 use crate::elevation::{Put, Refusal};
 use crate::erasure::{Personal, Visitor};
 use crate::membership::Graph;
-use crate::{Effect, Read, State};
+use crate::{Effect, Read, State, since};
 
 /// A subject whose locks, deactivations, blocks and not-before time refuse a credential, but whose rights the credential lacks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,12 +119,6 @@ pub(crate) fn restricted_approver<S: State>(
 ) -> Read<Option<Object>> {
     let groups = groups_of(context, request, approver)?;
     if is_strict {
-        if context.version >= crate::since::BANS_AND_LOCKS
-            && let Subject::Object(who) = approver.person()
-            && context.state.external(context.tenant, who)?.is_some_and(|it| context.clock.latest() >= it.until)
-        {
-            return Ok(Some(who.clone()));
-        }
         Ok(restricted(context, approver, &groups)?.map(|(who, _)| who))
     } else {
         restricted_in_system(context, approver, &groups)
@@ -212,7 +206,9 @@ pub(crate) fn restricted_in<S: State>(
 ) -> Read<Option<Object>> {
     let locks = context.state.locks(tenant)?;
     for (who, groups) in names(context, actor, groups) {
-        if context.state.deactivation(tenant, &who)?.is_some() {
+        let has_left = context.version >= since::BANS_AND_LOCKS
+            && context.state.external(tenant, &who)?.is_some_and(|contract| context.clock.latest() >= contract.until);
+        if has_left || context.state.deactivation(tenant, &who)?.is_some() {
             return Ok(Some(who));
         }
         if !locks.is_empty() {

@@ -31,8 +31,8 @@ pub enum RightsError {
     Delegated(Right),
     #[error(
         "{0} may not call: a lock in tenant `system` applies to it, one of its groups, or `tenant:{1}`, or it is \
-         deactivated there, or blocked in this shard; see `lock list` and `deactivation list` with `--tenant system`, and \
-         `shard status`"
+         deactivated there, its contract has ended, or it is blocked in this shard; see `lock list`, `deactivation list` and \
+         `external list` with `--tenant system`, and `shard status`"
     )]
     Locked(Object, TenantId),
     /// A lock in the tenant suspends the caller's administrative rights over it.

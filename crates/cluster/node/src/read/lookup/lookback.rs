@@ -421,7 +421,7 @@ pub(super) fn matters(basis: &DependencySet, effect: &Effect) -> bool {
             Item::Grant(grant) => basis.holds(&grant.scope),
             Item::Role(..) | Item::Schema(_) | Item::Lock(..) => true,
             Item::Import(progress) => !progress.is_incomplete(),
-            Item::Deactivation(subject, _) | Item::Contract(subject) | Item::Risk(subject, _) => {
+            Item::Deactivation(subject, _) | Item::Contract(subject, _) | Item::Risk(subject, _) => {
                 basis.is_about(subject)
             }
             Item::Request(_) | Item::ElevatedOnly | Item::Alert(_) | Item::TenantDeleted | Item::Moved => false,

@@ -20,6 +20,7 @@ use super::cluster::{
 };
 use super::constraints::TERMS;
 use super::deactivations::DEACTIVATION;
+use super::externals::EXTERNAL;
 use super::grants::GRANT;
 use super::locks::LOCK;
 use super::moves::{ARRIVAL, LISTED_MOVE, TRANSIT};
@@ -281,7 +282,7 @@ impl LatestReader {
             registrations,
             retired,
             trust: rows.get(&TRUST, Global, ())?.unwrap_or_default(),
-            version: rows.get(&VERSION, Global, ())?.unwrap_or(1),
+            version: self.version()?,
             incarnation: rows.get(&INCARNATION, Global, ())?.map_or_default(|it| it.number),
             recovery: rows.get(&RECOVERY, Global, ())?,
             predecessors: rows.get(&LINEAGE, Global, ())?.unwrap_or_default().predecessors(),
@@ -295,7 +296,7 @@ impl LatestReader {
         let is_recovery = |effect: &Effect| {
             matches!(effect, Effect::Shard(Put::Shard(it)) if it.id == shard && it.state == Phase::Recovering)
                 || matches!(effect, Effect::Shard(Put::Recovery(_) | Put::Recoveries(_)))
-                // The copy has no generations yet.
+                // A version may add kinds of rows to the copy.
                 || matches!(effect, Effect::ActiveVersion(version) if *version >= old_rules::GENERATIONS)
         };
         let Some(effects) = self.followed_effects(after, position)?.filter(|effects| !effects.iter().any(is_recovery))
@@ -355,7 +356,7 @@ impl LatestReader {
 
     /// Returns the row that identifies the root's history up to a position, once every node can read it (S7).
     pub fn history_row(&self, position: Revision) -> Result<Option<Row>, StoreError> {
-        let is_active = self.rows.get(&VERSION, Global, ())?.is_some_and(|version| version >= old_rules::HISTORY_HASH);
+        let is_active = self.version()? >= old_rules::HISTORY_HASH;
         is_active.then(|| self.history_hash(position).map(Row::History)).transpose()
     }
 
@@ -363,12 +364,12 @@ impl LatestReader {
     /// copied both at once.
     fn rows_for(&self, shard: GroupId, effects: &[Effect]) -> Result<Vec<Row>, StoreError> {
         let mut rows = Rows::default();
-        let has_generations = self.has_generations()?;
+        let (has_generations, version) = (self.has_generations()?, self.version()?);
         for effect in effects {
             if has_generations && let Some(tenant) = listed_tenant(effect) {
                 rows.insert(Row::Owner(tenant.clone(), Ownership::read(&self.rows, tenant).map_err(unreadable)?.owner));
             }
-            let Some(row) = Row::of(effect, shard) else { continue };
+            let Some(row) = Row::of(effect, shard).filter(|row| row.exists_at(version)) else { continue };
             if let Effect::PutGrant { grant, .. } = effect
                 && let Some(tenant) = relayed_tenant(&grant.scope)
                 && self.rows.get(&PLACEMENT, Global, &tenant)?.is_some_and(|placed| grant.created < placed.generation)
@@ -407,11 +408,16 @@ impl LatestReader {
 
     /// Returns the whole copy of a shard as it is in that shard.
     pub fn dump(&self, shard: GroupId) -> Result<Rows, StoreError> {
-        Ok(self.dump_effects(shard)?.iter().filter_map(|effect| Row::of(effect, shard)).collect())
+        let (effects, version) = (self.dump_effects(shard)?, self.version()?);
+        Ok(effects.iter().filter_map(|effect| Row::of(effect, shard)).filter(|row| row.exists_at(version)).collect())
+    }
+
+    fn version(&self) -> Result<u32, StoreError> {
+        Ok(self.rows.get(&VERSION, Global, ())?.unwrap_or(1))
     }
 
     fn has_generations(&self) -> Result<bool, StoreError> {
-        Ok(self.rows.get(&VERSION, Global, ())?.is_some_and(|version| version >= old_rules::GENERATIONS))
+        Ok(self.version()? >= old_rules::GENERATIONS)
     }
 
     /// Returns effects that write all rows of a copy.
@@ -449,6 +455,8 @@ impl LatestReader {
         effects.extend(locks.map(|lock| Effect::PutLock { tenant: tenant(), lock: lock.into() }));
         let deactivations = rows.all(&DEACTIVATION, &system)?.into_iter();
         effects.extend(deactivations.map(|it| Effect::PutDeactivation { tenant: tenant(), deactivation: it.into() }));
+        let contracts = rows.all(&EXTERNAL, &system)?.into_iter().map(|it| elevation::Put::External(it.into()));
+        effects.extend(contracts.map(|put| Effect::Elevation { tenant: tenant(), put }));
         let not_before = rows.scan(&NOT_BEFORE.prefix(rows.keys(), Global), None, usize::MAX, |key, value| {
             let subject = texts(suffix(key), 0).first().and_then(|text| text.parse().ok());
             let subject = subject.ok_or_else(|| StoreError::malformed(key))?;

@@ -167,6 +167,25 @@ fn a_relay_that_is_copied_with_its_tenant_is_valid_only_if_it_is_the_later() {
 }
 
 #[test]
+fn a_shard_follows_the_contracts_of_callers() {
+    let (mut root, mut shard) = (Root::new(), Follower::new(GroupId(2), u64::MAX));
+    let [caller, ..] = CALLERS;
+    for lines in [
+        format!(
+            "create-grant members group:g#member owner tenant:t\nwrite-relationships touch group:g#member@{caller}\n\
+             register-external {caller} user:root {}",
+            NOW.plus_ms(60_000)
+        ),
+        format!("change-contract {caller} until {}", NOW.plus_ms(120_000)),
+        format!("remove-external {caller}"),
+    ] {
+        assert!(run(&mut root.bench, root.now, &lines), "{lines}");
+        root.now = root.now.plus_ms(70_000);
+        shard.catch_up(&mut root, &mut Coverage::default());
+    }
+}
+
+#[test]
 fn deleting_a_shard_reads_no_deleted_shard() {
     let mut root = Root::new();
     let mut visits = Vec::new();

@@ -40,15 +40,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{
-    ClusterId, Deactivation, Grant, GrantConstraints, GrantId, GrantState, GroupId, Lock, LockId, NodeId, Object,
-    Relationship, Revision, Role, RoleId, Tenant, TenantId, Timestamp,
+    ClusterId, Deactivation, External, Grant, GrantConstraints, GrantId, GrantState, GroupId, Lock, LockId, NodeId,
+    Object, Relationship, Revision, Role, RoleId, Tenant, TenantId, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 
 use super::recovery::Recoveries;
 use super::{HistoryHash, Phase, Placement, Progress, Put, Refusal, is_block};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Read, State, Touch, WriteSet, elevation};
+use crate::{Effect, Read, State, Touch, WriteSet, elevation, since};
 
 /// The state of one item of the root. `None` stands for its absence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +71,7 @@ pub enum Row {
     Recoveries(Box<Recoveries>),
     /// Part of every batch from [`crate::old_rules::HISTORY_HASH`] on.
     History(HistoryHash),
+    Contract(Object, Option<Box<External>>),
 }
 
 /// Identifies the item of a [`Row`]. Items are written in this order, so that each finds those that it refers to.
@@ -85,6 +86,7 @@ enum Key {
     Relationship(Relationship),
     Lock(LockId),
     Deactivation(Object),
+    Contract(Object),
     NotBefore(Object),
     Owner(TenantId),
     Recoveries,
@@ -118,13 +120,13 @@ pub struct CopySystem {
 }
 
 /// Returns whether an effect of the root concerns other shards or nodes.
-pub(super) fn is_followed(effect: &Effect) -> bool {
+pub(super) fn is_followed(effect: &Effect, version: u32) -> bool {
     let is_of_directory =
         matches!(effect, Effect::Shard(_) | Effect::Trust(_) | Effect::RetireNode(_) | Effect::ActiveVersion(_));
     let is_of_callers =
         matches!(effect, Effect::PutNotBefore { .. } | Effect::RightsReduced(_) | Effect::EraseSubject { .. });
     // Terms that matter only to a recovery come with their grant.
-    let is_of_system = |row: Row| !matches!(row, Row::Terms(terms) if terms.tags.is_empty());
+    let is_of_system = |row: Row| row.exists_at(version) && !matches!(row, Row::Terms(terms) if terms.tags.is_empty());
     is_of_directory || is_of_callers || Row::of_system(effect).is_some_and(is_of_system)
 }
 
@@ -200,17 +202,30 @@ impl Row {
                 let deactivation = deactivation.map(|it| Box::new(Deactivation { created: none, ..it.clone() }));
                 Some(Self::Deactivation(subject.clone(), deactivation))
             }
+            Item::Contract(subject, contract) => {
+                let contract = contract.map(|it| Box::new(External { created: none, modified: none, ..it.clone() }));
+                Some(Self::Contract(subject.clone(), contract))
+            }
             // `system` has no schema, so no condition reads its risk scores.
             Item::ElevatedOnly
             | Item::Schema(_)
             | Item::Request(_)
             | Item::Risk(..)
-            | Item::Contract(_)
             | Item::Alert(_)
             | Item::Import(_)
             | Item::Moved
             | Item::TenantDeleted => None,
         }
+    }
+
+    /// Returns whether copies have this kind of row at a cluster version. A node of an earlier release could not decode it.
+    pub fn exists_at(&self, version: u32) -> bool {
+        version >= since::BANS_AND_LOCKS || !matches!(self, Self::Contract(..))
+    }
+
+    /// Returns whether the row raises the version to one with other rules for checks.
+    pub(crate) fn changes_rules(&self) -> bool {
+        matches!(self, Self::Version(version) if *version >= since::BANS_AND_LOCKS)
     }
 
     fn key(&self) -> Key {
@@ -224,6 +239,7 @@ impl Row {
             Self::Relationship(relationship, _) => Key::Relationship(relationship.clone()),
             Self::Lock(id, _) => Key::Lock(id.clone()),
             Self::Deactivation(subject, _) => Key::Deactivation(subject.clone()),
+            Self::Contract(subject, _) => Key::Contract(subject.clone()),
             Self::NotBefore(subject, _) => Key::NotBefore(subject.clone()),
             Self::Owner(tenant, _) => Key::Owner(tenant.clone()),
             Self::Recoveries(_) => Key::Recoveries,
@@ -240,6 +256,7 @@ impl Row {
             Self::Relationship(relationship, _) => Some(Self::Relationship(relationship, false)),
             Self::Lock(id, lock) => (!lock.is_some_and(|lock| is_block(&lock))).then_some(Self::Lock(id, None)),
             Self::Deactivation(subject, _) => Some(Self::Deactivation(subject, None)),
+            Self::Contract(subject, _) => Some(Self::Contract(subject, None)),
             Self::Owner(tenant, _) => Some(Self::Owner(tenant, None)),
             Self::Recoveries(_) => Some(Self::Recoveries(Box::default())),
             // Only an erasure removes a not-before time, and it visits every shard.
@@ -260,6 +277,7 @@ impl Row {
             | Self::Serving
             | Self::Tenant(..)
             | Self::Terms(_)
+            | Self::Contract(..)
             | Self::Owner(..)
             | Self::Recoveries(_)
             | Self::History(_) => false,
@@ -298,6 +316,7 @@ impl Row {
             }
             Self::Deactivation(subject, Some(_)) => may_remove.push(Touch::Deactivation(system(), subject.clone())),
             Self::Deactivation(subject, None) => may_add.push(Touch::Deactivation(system(), subject.clone())),
+            Self::Contract(subject, _) => either(Touch::Deactivation(system(), subject.clone())),
             Self::NotBefore(subject, _) => may_remove.push(Touch::NotBefore(system(), subject.clone())),
         }
     }
@@ -329,6 +348,7 @@ impl Row {
             | Self::Relationship(..)
             | Self::Lock(..)
             | Self::Deactivation(..)
+            | Self::Contract(..)
             | Self::NotBefore(..) => {}
         }
         progress.is_serving |= *self == Self::Serving;
@@ -404,6 +424,17 @@ impl Row {
                     effects.push(Effect::DeleteDeactivation { tenant, subject: subject.clone() });
                 }
             }
+            Self::Contract(subject, contract) => match (state.external(&tenant, subject)?, contract) {
+                (old, Some(contract)) => {
+                    let created = old.map_or(revision, |old| old.created);
+                    let contract = External { created, modified: revision, ..External::clone(contract) };
+                    effects.push(Effect::Elevation { tenant, put: elevation::Put::External(Box::new(contract)) });
+                }
+                (Some(_), None) => {
+                    effects.push(Effect::Elevation { tenant, put: elevation::Put::NoExternal(subject.clone()) });
+                }
+                (None, None) => {}
+            },
             Self::NotBefore(subject, time) => {
                 effects.push(Effect::PutNotBefore { subject: subject.clone(), time: *time });
             }

@@ -100,7 +100,7 @@ fn classify<'a>(effect: &'a Effect, all: &[Effect], command: &Command) -> Option
         Item::Alert(alert) => (EventKind::AlertRaised, About::Alert(alert)),
         Item::Relationship(..)
         | Item::Risk(..)
-        | Item::Contract(_)
+        | Item::Contract(..)
         | Item::ElevatedOnly
         | Item::Import(_)
         | Item::TenantDeleted

@@ -71,7 +71,7 @@ structs! {
 enums! {
     shard::copy::Row {
         Version(a), Serving, Tenant(a, b), Role(a, b), Grant(a, b), Terms(a), Relationship(a, b), Lock(a, b),
-        Deactivation(a, b), NotBefore(a, b), Owner(a, b), Recoveries(a), History(a)
+        Deactivation(a, b), NotBefore(a, b), Owner(a, b), Recoveries(a), History(a), Contract(a, b)
     }
     shard::recovery::Reconcile {
         Directory { shards, nodes, retired, version }, Authorities(a), Rights { head, position, rows },

@@ -246,6 +246,7 @@ fn copied(state: &Reads, grants: usize) -> Vec<String> {
     for caller in CALLERS.map(|caller| caller.parse().unwrap()) {
         let deactivation = state.deactivation(system, &caller).unwrap();
         items.extend(deactivation.map(|it| format!("{:?}", Deactivation { created: UNSTAMPED, ..it })));
+        items.extend(state.external(system, &caller).unwrap().map(|it| format!("{caller} until {}", it.until)));
         items.extend(state.not_before(&caller).unwrap().map(|time| format!("{caller} not before {time}")));
     }
     items

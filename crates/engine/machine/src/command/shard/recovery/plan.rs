@@ -368,6 +368,7 @@ impl Evidence {
         position: Revision,
         changes: impl Iterator<Item = Read<Change>>,
     ) -> Read<()> {
+        let version = root.active_version()?;
         for change in changes {
             let Change { revision, tenant, command, result, effects, .. } = change?;
             if result.is_ok() && tenant == TenantId::system() {
@@ -400,7 +401,8 @@ impl Evidence {
                 let is_release =
                     matches!(&command, Command::Shard(step) if matches!(**step, ShardCommand::ReleaseTenant(_)));
                 let own = effects.iter().filter(|it| is_release || !matches!(it, Effect::Shard(Put::NoPlacement(_))));
-                self.later.extend(own.filter_map(|effect| Row::of(effect, GroupId::FIRST)));
+                let rows = own.filter_map(|effect| Row::of(effect, GroupId::FIRST));
+                self.later.extend(rows.filter(|row| row.exists_at(version)));
             }
         }
         for row in self.copies.values().flatten().chain(&self.later) {

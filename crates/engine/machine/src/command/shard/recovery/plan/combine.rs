@@ -102,8 +102,12 @@ pub(super) fn restricted_by(
         is_fresh(row) && key(row).is_none_or(|key| valid_keys.contains(&key) || !live(row).is_some_and(is_rotated))
     };
 
-    let is_restriction =
-        |row: &&Row| matches!(row, Row::Lock(_, Some(_)) | Row::Deactivation(_, Some(_)) | Row::NotBefore(..));
+    let is_restriction = |row: &&Row| {
+        matches!(
+            row,
+            Row::Lock(_, Some(_)) | Row::Deactivation(_, Some(_)) | Row::Contract(_, Some(_)) | Row::NotBefore(..)
+        )
+    };
     let mut kept: Rows = other.iter().filter(is_restriction).cloned().collect();
     let remaining = rows.iter().filter(|row| !is_unknown(row) || stays(row));
     let replacements = replacing_locks(rows.iter().chain(other), remaining);
@@ -207,8 +211,12 @@ pub(super) fn insert_stricter(rows: &mut Rows, mut row: Row) {
             // Both sides have used this id for different targets, and both locks must hold.
             displaced = Some(derived(theirs, theirs.target.clone(), 0));
         }
+        (Some(Row::Contract(_, Some(theirs))), Row::Contract(_, Some(contract))) => {
+            contract.until = contract.until.min(theirs.until);
+        }
         // The one that was lifted may be an earlier one.
         (Some(Row::Lock(_, Some(_))), Row::Lock(_, None))
+        | (Some(Row::Contract(_, Some(_))), Row::Contract(_, None))
         | (Some(Row::Deactivation(_, Some(_))), Row::Deactivation(_, None)) => return,
         (Some(Row::NotBefore(_, theirs)), Row::NotBefore(_, time)) => *time = (*time).max(*theirs),
         _ => {}

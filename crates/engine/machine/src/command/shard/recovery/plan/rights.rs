@@ -100,6 +100,12 @@ pub(super) fn merge(
     for replacement in replacements {
         insert_stricter(&mut kept, replacement);
     }
+    // A copy from before the raise has no contracts, so their absence says nothing.
+    if evidence.later.iter().any(Row::changes_rules) {
+        for contract in own.iter().filter(|row| matches!(row, Row::Contract(..))) {
+            insert_stricter(&mut kept, contract.clone());
+        }
+    }
     kept.changed_from(own.iter().filter(|row| row.is_right()).cloned().collect()).into_vec()
 }
 
