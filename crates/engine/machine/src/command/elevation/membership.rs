@@ -67,6 +67,22 @@ impl Memberships {
         Ok(Self(known))
     }
 
+    fn has_locked_group<S: State>(&self, state: &S, tenant: &TenantId, clock: Clock) -> Read<bool> {
+        let locks = state.locks(tenant)?;
+        if locks.first_on_object().is_none() {
+            return Ok(false);
+        }
+        let graph = Graph::new(state, tenant, clock)?;
+        for group in &self.0 {
+            if let Subject::Userset { object, .. } = group
+                && graph.lock_on_resource(&locks, object)?.is_some()
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Returns whether the subject is in `some`, directly or through a group.
     pub fn is_among(&self, some: &BTreeSet<Subject>) -> bool {
         !self.0.is_disjoint(some)
@@ -92,13 +108,11 @@ pub fn memberships<S: State>(
     named: &dyn Fn() -> Read<BTreeSet<Subject>>,
 ) -> Read<Memberships> {
     // In a store, and in a locked group, a relationship alone does not make a member.
-    if !state.schema(tenant)?.is_some_and(|schema| schema.is_model())
-        && state.locks(tenant)?.first_on_object().is_none()
-    {
+    if !state.schema(tenant)?.is_some_and(|schema| schema.is_model()) {
         match Memberships::of(state, tenant, who, clock) {
-            Ok(found) => return Ok(found),
+            Ok(found) if !found.has_locked_group(state, tenant, clock)? => return Ok(found),
             Err(Stop::Unreadable(unreadable)) => return Err(unreadable),
-            Err(Stop::Refused(_)) => {}
+            Ok(_) | Err(Stop::Refused(_)) => {}
         }
     }
     let graph = Graph::new(state, tenant, clock)?;
